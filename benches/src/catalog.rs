@@ -102,7 +102,9 @@ fn create_hypertable(catalog: &mut Catalog) -> Result<TableId, Error> {
         sql_type: SqlType::Int8,
         not_null: true,
         default: None,
-        modifier: None, missing: None };
+        modifier: None,
+        missing: None,
+    };
     let columns = vec![column("time"), column("host")];
     apply(
         catalog,

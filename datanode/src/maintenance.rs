@@ -112,7 +112,9 @@ mod tests {
             sql_type,
             not_null: id == 3,
             default: None,
-            modifier: None, missing: None };
+            modifier: None,
+            missing: None,
+        };
         let columns = vec![
             column(2, "host", SqlType::Text),
             column(3, "time", SqlType::Timestamptz),

@@ -226,7 +226,9 @@ fn create_table(name: &str) -> Command {
         sql_type: SqlType::Timestamptz,
         not_null: true,
         default: None,
-        modifier: None, missing: None };
+        modifier: None,
+        missing: None,
+    };
     Command::CreateTable(CreateTable {
         namespace: "public".into(),
         name: name.into(),

@@ -177,7 +177,9 @@ mod tests {
             sql_type,
             not_null: false,
             default: None,
-            modifier: None, missing: None };
+            modifier: None,
+            missing: None,
+        };
         let columns = vec![
             column(1, "time", SqlType::Timestamptz),
             column(2, "host", SqlType::Text),

@@ -142,7 +142,15 @@ mod tests {
 
     /// Hashes depend on the ids and missing values of columns, and not on their SQL types.
     fn definitions(count: usize) -> Vec<Column> {
-        let column = |id| Column { id: ColumnId(id), name: String::new(), sql_type: SqlType::Int4, not_null: false, default: None, modifier: None, missing: None };
+        let column = |id| Column {
+            id: ColumnId(id),
+            name: String::new(),
+            sql_type: SqlType::Int4,
+            not_null: false,
+            default: None,
+            modifier: None,
+            missing: None,
+        };
         (1..).map(column).take(count).collect()
     }
 

@@ -144,7 +144,9 @@ pub fn schema() -> TableSchema {
         sql_type,
         not_null: number == 1,
         default: None,
-        modifier: None, missing: None });
+        modifier: None,
+        missing: None,
+    });
     TableSchema { version: SchemaVersion(1), columns: columns.collect() }
 }
 

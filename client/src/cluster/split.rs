@@ -167,7 +167,9 @@ mod tests {
             sql_type,
             not_null: false,
             default: None,
-            modifier: None, missing: None };
+            modifier: None,
+            missing: None,
+        };
         Table {
             database: meridian_proto::DatabaseId::MAIN,
             skips_foreign_keys: false,

@@ -205,7 +205,9 @@ fn schema() -> TableSchema {
         sql_type,
         not_null: number == 1,
         default: None,
-        modifier: None, missing: None };
+        modifier: None,
+        missing: None,
+    };
     TableSchema { version: SchemaVersion(1), columns: (1..).zip(types).map(column).collect() }
 }
 

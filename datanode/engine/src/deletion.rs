@@ -181,7 +181,11 @@ pub struct Candidates<'a> {
 
 impl<'a> Candidates<'a> {
     /// `time`: the column that the time ranges of deletions refer to.
-    pub fn try_new(batch: &'a RecordBatch, schema: &'a TableSchema, time: Option<ColumnId>) -> Result<Self, ArrowError> {
+    pub fn try_new(
+        batch: &'a RecordBatch,
+        schema: &'a TableSchema,
+        time: Option<ColumnId>,
+    ) -> Result<Self, ArrowError> {
         let columns = batch.columns();
         let times = time.and_then(|time| columns.get(schema.position_of(time)?)).map(numbers_of_times).transpose()?;
         Ok(Self { schema, columns, rows: batch.num_rows(), times, hashes: Vec::new(), sorted: Vec::new(), passes: 0 })

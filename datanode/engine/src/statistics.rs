@@ -170,7 +170,9 @@ mod tests {
             sql_type: SqlType::Int8,
             not_null: false,
             default: None,
-            modifier: None, missing: None };
+            modifier: None,
+            missing: None,
+        };
         let columns = [column];
         let mut facts = Facts::new(vec![Fact::Rows, Fact::Count(0), Fact::Min(0), Fact::Max(0)]);
         assert!(facts.add(&ints(5, 5, None), &columns));

@@ -160,7 +160,9 @@ impl SchemaV1 {
                 sql_type,
                 not_null: column.not_null,
                 default: column.default.clone(),
-                modifier: None, missing })
+                modifier: None,
+                missing,
+            })
         });
         Some(TableSchema { version: SchemaVersion(self.version), columns: columns.collect::<Option<_>>()? })
     }

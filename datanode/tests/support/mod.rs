@@ -156,7 +156,9 @@ impl Lab {
             sql_type,
             not_null,
             default: None,
-            modifier: None, missing: None };
+            modifier: None,
+            missing: None,
+        };
         let columns = vec![
             column("time", SqlType::Timestamptz, true),
             column("host", SqlType::Text, false),

@@ -93,7 +93,9 @@ pub fn schema() -> TableSchema {
         sql_type,
         not_null: id == 1,
         default: None,
-        modifier: None, missing: None };
+        modifier: None,
+        missing: None,
+    };
     let columns = vec![
         column(1, "time", SqlType::Timestamptz),
         column(2, "host", SqlType::Text),

@@ -31,9 +31,15 @@ fn check(seeds: &Seeds) {
     if runs.len() >= 100 {
         use Activity::*;
         let ends = [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot, UnseenTwin, SparedTwin];
-        for activity in
-            ends.into_iter().chain([Compression, AddedColumn, DroppedColumn, Copy, PowerCut, FilteredRowGroup, ChangedIndexes])
-        {
+        for activity in ends.into_iter().chain([
+            Compression,
+            AddedColumn,
+            DroppedColumn,
+            Copy,
+            PowerCut,
+            FilteredRowGroup,
+            ChangedIndexes,
+        ]) {
             assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
         }
     }

@@ -78,7 +78,7 @@ impl Application {
                     _ if self.is_stopped.get() => return,
                     0 => {
                         _ = self.execute(connection, "index", &change_index(table, round % 6 < 3)).await;
-                        self.add_column(connection, table, round % 3 != 2, round % 3 == 1).await
+                        self.add_column(connection, table, round % 4 != 2, round % 4 == 1).await
                     }
                     1 => {
                         let slots = format!("SELECT set_number_partitions('readings', {})", 2 + round % 4);
@@ -115,7 +115,13 @@ impl Application {
 
     /// A default changes only the catalog, and a new type rewrites all rows.
     /// The transaction begins anew after any earlier outcome.
-    async fn add_column(&self, connection: &mut Connection, table: Table, has_default: bool, changes_type: bool) -> Result<(), Failure> {
+    async fn add_column(
+        &self,
+        connection: &mut Connection,
+        table: Table,
+        has_default: bool,
+        changes_type: bool,
+    ) -> Result<(), Failure> {
         let (default, value) = if has_default { ("DEFAULT 7", "7") } else { ("", "NULL") };
         let migrate = async |session: &Session| {
             query(session, &format!("BEGIN; {}", drop_column(table))).await?;

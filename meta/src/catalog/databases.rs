@@ -170,7 +170,8 @@ mod tests {
 
     fn table() -> Command {
         let (id, name, sql_type) = (ColumnId(0), "a".to_owned(), SqlType::Int4);
-        let columns = vec![Column { id, name, sql_type, not_null: false, default: None, modifier: None, missing: None }];
+        let columns =
+            vec![Column { id, name, sql_type, not_null: false, default: None, modifier: None, missing: None }];
         let (namespace, name) = ("public".to_owned(), "t".to_owned());
         Command::CreateTable(CreateTable { namespace, name, columns, ..CreateTable::default() })
     }

@@ -101,7 +101,15 @@ pub(super) fn start(node: NodeId, incarnation: u64, address: &str) -> Command {
 }
 
 fn column(name: &str, sql_type: SqlType) -> Column {
-    Column { id: ColumnId(0), name: name.into(), sql_type, not_null: false, default: None, modifier: None, missing: None }
+    Column {
+        id: ColumnId(0),
+        name: name.into(),
+        sql_type,
+        not_null: false,
+        default: None,
+        modifier: None,
+        missing: None,
+    }
 }
 
 fn create(name: &str) -> CreateTable {

@@ -93,7 +93,15 @@ fn chunk(id: u64, table: TableId, slot: u32, range: TimeRange) -> Chunk {
 }
 
 fn column(id: u16, name: &str, sql_type: SqlType) -> Column {
-    Column { id: ColumnId(id), name: name.to_owned(), sql_type, not_null: id == 1, default: None, modifier: None, missing: None }
+    Column {
+        id: ColumnId(id),
+        name: name.to_owned(),
+        sql_type,
+        not_null: id == 1,
+        default: None,
+        modifier: None,
+        missing: None,
+    }
 }
 
 pub fn metrics() -> Table {

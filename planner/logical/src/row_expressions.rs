@@ -85,7 +85,8 @@ pub fn reads_column(table: &Table, text: &str, planning: &Planning, test: &dyn F
 /// Evaluates a constant as a parameter of `sql_type`.
 pub fn constant_of(planning: &Planning, expr: &ast::Expr, sql_type: &SqlType) -> Result<ScalarValue, SqlError> {
     let (name, sql_type) = ("argument".to_owned(), sql_type.clone());
-    let column = Column { id: ColumnId(0), name, sql_type, not_null: false, default: None, modifier: None, missing: None };
+    let column =
+        Column { id: ColumnId(0), name, sql_type, not_null: false, default: None, modifier: None, missing: None };
     let value = planning.value(expr, &DFSchema::empty(), Assignment::to(Clause::Argument, &[&column]))?;
     let value = planning.folded(value.expr)?;
     let value = value.ok_or_else(|| SqlError::unsupported(format!("argument {expr} must be a constant")))?;

@@ -51,6 +51,8 @@ pub struct GatewayOptions {
     pub connections_max: usize,
     /// Memory for messages of all clients, beyond the share that each connection has.
     pub message_bytes_max: usize,
+    /// Memory for the parsed series of line protocol and remote write.
+    pub series_cache_bytes: usize,
     pub admission: Admission,
     pub drain: Duration,
 }
@@ -63,6 +65,7 @@ impl GatewayOptions {
             context,
             connections_max: CONNECTIONS_MAX,
             message_bytes_max: MESSAGE_BYTES_MAX,
+            series_cache_bytes: 0,
             admission,
             drain: DRAIN,
         }
@@ -86,7 +89,15 @@ pub struct Gateway {
 pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) -> Gateway {
     let counters = Arc::new(Counters::default());
     let closing = CancellationToken::new();
-    let GatewayOptions { sql_listener, context, connections_max, message_bytes_max, admission, drain } = options;
+    let GatewayOptions {
+        sql_listener,
+        context,
+        connections_max,
+        message_bytes_max,
+        series_cache_bytes,
+        admission,
+        drain,
+    } = options;
     let catalog = context.cluster.catalog.clone();
     IS_STORED_NAME.get_or_init(|| Box::new(move |name| has_name(&catalog.current(), name)));
     let (plans, usage) = (Arc::clone(&context.plans), Arc::clone(&context.activity.usage));
@@ -99,7 +110,7 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     tokio::spawn(closing.clone().run_until_cancelled_owned(recording::keep_history(Arc::clone(&context))));
     let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone(), drain));
     let door = Arc::new(pg::Door::new(context, counted, connections_max, message_bytes_max, admission, stopped));
-    let calls = tokio::spawn(port::serve(Arc::clone(&door), connections, drain));
+    let calls = tokio::spawn(port::serve(Arc::clone(&door), connections, series_cache_bytes, drain));
     let accepting = tokio::spawn(pg::accept(door, sql_listener, drain));
     Gateway {
         counters,

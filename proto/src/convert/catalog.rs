@@ -28,7 +28,7 @@ impl From<Column> for wire::Column {
             default_sql: column.default,
             modifier: column.modifier.and_then(|of| of.base(&column.sql_type)).map(Modifier::typmod),
             domain: column.modifier.and_then(Modifier::domain_oid),
- missing: column.missing.map(|missing| missing.encoded().to_vec()),
+            missing: column.missing.map(|missing| missing.encoded().to_vec()),
         }
     }
 }
@@ -56,7 +56,8 @@ impl TryFrom<wire::Column> for Column {
             modifier: wire.domain.map(|oid| Modifier::of_domain(oid, modifier)).or(modifier),
             sql_type,
             not_null: wire.not_null,
-            default: wire.default_sql, missing,
+            default: wire.default_sql,
+            missing,
         })
     }
 }
@@ -676,7 +677,9 @@ mod tests {
             sql_type,
             not_null: id == 1,
             default: default.map(str::to_owned),
-            modifier: None, missing: None };
+            modifier: None,
+            missing: None,
+        };
         Table {
             id: TableId(16_390),
             database: DatabaseId(16_385),

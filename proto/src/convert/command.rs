@@ -487,7 +487,9 @@ mod tests {
             sql_type: SqlType::Date,
             not_null: true,
             default: None,
-            modifier: None, missing: None };
+            modifier: None,
+            missing: None,
+        };
         let hypertable = CreateHypertable {
             namespace: "public".into(),
             table: "weather".into(),

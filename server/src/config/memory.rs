@@ -38,6 +38,7 @@ struct Key {
 pub struct Budgets {
     pub statements: usize,
     pub messages: usize,
+    pub series_cache: usize,
     pub shard_count: usize,
     pub memtable: usize,
     pub scans: usize,
@@ -69,6 +70,7 @@ impl MemoryKeys {
         if has_access {
             budgets.statements = if self.statements.bytes == 0 { limit / 4 } else { self.statements.bytes };
             budgets.messages = self.messages.at_most(limit / 16);
+            budgets.series_cache = limit / 32;
         }
         if let Some(share) = (limit / 8).checked_div(shard_count) {
             budgets.deletions = if self.deletions.bytes == 0 { share } else { self.deletions.bytes };
@@ -104,7 +106,9 @@ impl Budgets {
         let shard = [self.memtable, self.scans, self.scans, self.rewrites, self.page_cache, self.deletions];
         let shards = shard.into_iter().fold(0, usize::saturating_add).saturating_mul(self.shard_count);
         let built_strings = meridian_planner::context::string_bytes_max(self.statements);
-        [self.statements, built_strings, self.messages].into_iter().fold(shards, usize::saturating_add)
+        [self.statements, built_strings, self.messages, self.series_cache]
+            .into_iter()
+            .fold(shards, usize::saturating_add)
     }
 }
 

@@ -103,7 +103,13 @@ impl Access {
         let (message_bytes_max, connections_max) = (budgets.messages, config.connections_max);
         let options = GatewayOptions::new(listener, context, admission);
         self.gateway = Some(gateway::start(
-            GatewayOptions { connections_max, message_bytes_max, drain: config.drain_time, ..options },
+            GatewayOptions {
+                connections_max,
+                message_bytes_max,
+                series_cache_bytes: budgets.series_cache,
+                drain: config.drain_time,
+                ..options
+            },
             calls,
         ));
         Ok(())

@@ -33,6 +33,7 @@ pub fn budgets(config: &Config, folder: &DataFolder) -> Budgets {
     tracing::info!(
         statements_mib = budgets.statements >> 20,
         messages_mib = budgets.messages >> 20,
+        series_cache_mib = budgets.series_cache >> 20,
         shards = shard_count,
         memtable_mib = budgets.memtable >> 20,
         scans_mib = budgets.scans >> 20,

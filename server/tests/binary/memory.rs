@@ -307,5 +307,5 @@ async fn a_data_node_at_its_limit_ends_its_largest_scan() {
 fn default_budgets_follow_the_limit() {
     let log = Node::start_with(&["--shards", "2", "--set", "node.memory=1GiB"]).log();
     assert!(log.contains("of 1024 MiB (node.memory)") && !log.contains("budgets exceed"), "{log}");
-    assert!(log.contains("statements_mib=256") && log.contains("memtable_mib=28"), "{log}");
+    assert!(log.contains("statements_mib=256") && log.contains("memtable_mib=24"), "{log}");
 }

@@ -168,7 +168,8 @@ pub(super) fn add_gone(request: &mut wire::WriteRequest, gone: Option<Gone>) {
 
 /// The hashes of the rows and the range of their times.
 pub(super) fn deleted_rows(table: &Table, rows: &RecordBatch) -> Result<wire::DeletedRows, Refusal> {
-    let hashes = row_hashes(&table.schema.columns, rows.columns(), rows.num_rows()).map_err(|error| Refusal::Protocol(error.to_string()))?;
+    let hashes = row_hashes(&table.schema.columns, rows.columns(), rows.num_rows())
+        .map_err(|error| Refusal::Protocol(error.to_string()))?;
     let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
     let times = time.map(|time| numbers_of_times(rows.column(time))).transpose();
     let times = times.map_err(|error| Refusal::Protocol(error.to_string()))?;

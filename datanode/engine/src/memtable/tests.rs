@@ -16,7 +16,15 @@ use crate::testing::run;
 const NOTHING: [i64; 0] = [];
 
 fn column(id: u16, name: &str, sql_type: SqlType) -> Column {
-    Column { id: ColumnId(id), name: name.to_owned(), sql_type, not_null: false, default: None, modifier: None, missing: None }
+    Column {
+        id: ColumnId(id),
+        name: name.to_owned(),
+        sql_type,
+        not_null: false,
+        default: None,
+        modifier: None,
+        missing: None,
+    }
 }
 
 fn schema() -> TableSchema {
@@ -206,7 +214,7 @@ fn rows_take_a_newer_schema_by_the_ids_of_its_columns() {
     newer.columns.push(column(4, "extra", SqlType::Float8));
     newer.columns.swap(0, 1);
     let conversion = SchemaConversion::try_new(&schema(), &newer, 5).unwrap();
- let converted = conversion.apply(&batch(&[(7, Some("a"), 1)])).unwrap();
+    let converted = conversion.apply(&batch(&[(7, Some("a"), 1)])).unwrap();
     assert_eq!(converted.schema(), newer.arrow());
     assert_eq!(values(&converted, 0), [1]);
     assert_eq!(converted.column(1).as_primitive::<TimestampMicrosecondType>().value(0), 7);

@@ -314,7 +314,9 @@ mod tests {
             sql_type: SqlType::Numeric(Some((12, 2))),
             not_null: true,
             default: Some("now()".to_owned()),
-            modifier: None, missing: None }];
+            modifier: None,
+            missing: None,
+        }];
         let schema = TableSchema { version: SchemaVersion(2), columns };
         let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
         vec![

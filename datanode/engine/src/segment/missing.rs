@@ -32,7 +32,9 @@ fn zone_of(array: &ArrayRef, sql_type: &SqlType) -> Option<Zone> {
             Some(Zone::Decimal { min: value, max: value })
         }
         SqlType::Numeric(None) => of_bytes(array.as_binary_opt::<i64>()?.value(0)),
-        SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) => of_bytes(array.as_string_opt::<i32>()?.value(0).as_bytes()),
+        SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) => {
+            of_bytes(array.as_string_opt::<i32>()?.value(0).as_bytes())
+        }
         SqlType::Bytea | SqlType::Packed(_) => of_bytes(array.as_binary_opt::<i32>()?.value(0)),
         SqlType::Uuid => of_bytes(array.as_fixed_size_binary_opt()?.value(0)),
         SqlType::Jsonb | SqlType::Json | SqlType::Record(_) | SqlType::Interval | SqlType::Array(_) => None,

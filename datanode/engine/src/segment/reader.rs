@@ -282,7 +282,8 @@ impl<F: DiskFile> SegmentReader<F> {
             return true;
         }
         let Some(at) = self.position_of(column.id) else {
- return missing_zone(column, |zone| zone.may_match(bound)).unwrap_or(false) };
+            return missing_zone(column, |zone| zone.may_match(bound)).unwrap_or(false);
+        };
         if self.footer.columns()[at].1.arrow() != column.sql_type.arrow() {
             return true;
         }
@@ -384,7 +385,9 @@ impl<F: DiskFile> SegmentReader<F> {
         for (column, position) in columns.iter().zip(positions) {
             arrays.push(match position {
                 Some(at) => self.decode(place(*at), &self.footer.columns()[*at].1, selection, &stored)?,
-                None => column.missing_values(selection.count()).map_err(|error| EngineError::Rows(error.to_string()))?,
+                None => {
+                    column.missing_values(selection.count()).map_err(|error| EngineError::Rows(error.to_string()))?
+                }
             });
             pause().await;
         }

@@ -65,7 +65,8 @@ impl Model {
         let seen = self.commits.iter().filter(|(commit, _)| *commit <= read.snapshot).map(|(_, change)| change);
         let mut missing: BTreeMap<Row, i64> = BTreeMap::new();
         let mut count = |rows: &[Row], by: i64| {
-            let rows = rows.iter().map(|row| row.under(read.definition)).filter(|row| read.wanted.takes(row, read.definition));
+            let rows =
+                rows.iter().map(|row| row.under(read.definition)).filter(|row| read.wanted.takes(row, read.definition));
             rows.for_each(|row| *missing.entry(row).or_default() += by);
         };
         for change in seen.chain(&read.own).filter(|change| change.chunk == read.chunk) {

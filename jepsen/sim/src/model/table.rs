@@ -65,8 +65,15 @@ impl Row {
 
 impl Definition {
     pub fn schema(self) -> TableSchema {
-        let column =
-            |id, name: String, sql_type| Column { id, name, sql_type, not_null: false, default: None, modifier: None, missing: None };
+        let column = |id, name: String, sql_type| Column {
+            id,
+            name,
+            sql_type,
+            not_null: false,
+            default: None,
+            modifier: None,
+            missing: None,
+        };
         let mut columns = vec![
             column(TIME, "time".to_owned(), SqlType::Int8),
             column(DEVICE, "device".to_owned(), SqlType::Text),
@@ -76,7 +83,8 @@ impl Definition {
         let added = ADDED_FIRST..ADDED_FIRST + self.added;
         columns.extend(added.map(|id| column(ColumnId(id), id.to_string(), SqlType::Int8)));
         for column in &mut columns[3..] {
-            let stored = |value| MissingValue::of_array(&(Arc::new(Int64Array::from(vec![value])) as _), &SqlType::Int8);
+            let stored =
+                |value| MissingValue::of_array(&(Arc::new(Int64Array::from(vec![value])) as _), &SqlType::Int8);
             column.missing = missing_value(column.id).and_then(stored);
         }
         TableSchema { version: SchemaVersion((self.extra + self.added).into()), columns }

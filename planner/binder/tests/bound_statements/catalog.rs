@@ -25,7 +25,9 @@ impl MemoryCatalog {
                 sql_type: SqlType::Int4,
                 not_null: false,
                 default: default.map(str::to_owned),
-                modifier: None, missing: None }
+                modifier: None,
+                missing: None,
+            }
         };
         let tables = (1..).zip(tables).map(|(id, (namespace, name, columns))| Table {
             id: TableId(id),

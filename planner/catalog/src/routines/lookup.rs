@@ -251,8 +251,15 @@ impl StatementCatalog {
     fn declared_by_users(&self, object: &Object, name: &Name, is_array: bool) -> Result<Type, SqlError> {
         let (sql_type, brackets) =
             if is_array { (SqlType::Array(Box::new(SqlType::Text)), "[]") } else { (SqlType::Text, "") };
-        let mut column =
-            Column { id: ColumnId(0), name: String::new(), sql_type, not_null: false, default: None, modifier: None, missing: None };
+        let mut column = Column {
+            id: ColumnId(0),
+            name: String::new(),
+            sql_type,
+            not_null: false,
+            default: None,
+            modifier: None,
+            missing: None,
+        };
         self.resolve_type(&mut column, name)?;
         let sql = self.type_of(&column);
         if sql.record().is_none() && column.modifier.and_then(Modifier::type_oid).is_some() {

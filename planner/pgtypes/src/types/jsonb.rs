@@ -392,7 +392,8 @@ fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
 }
 
-fn write_string(value: &str, out: &mut String) {
+/// Appends a string in quotes, with the escapes of the normal form.
+pub fn write_string(value: &str, out: &mut String) {
     out.push('"');
     let mut plain = 0;
     for (place, byte) in value.bytes().enumerate() {

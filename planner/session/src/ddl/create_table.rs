@@ -271,7 +271,9 @@ pub(crate) fn columns_for(found: Vec<OutputColumn>, names: &[String]) -> Result<
             found.sql_type.stored()
         },
         not_null: false,
-        default: None, missing: None };
+        default: None,
+        missing: None,
+    };
     Ok(found.into_iter().enumerate().map(column).collect())
 }
 

@@ -79,7 +79,8 @@ impl DdlExecutor<'_> {
         let planning = self.session.planning(catalog);
         let inherited = || planning.domains().by_oid(column.domain_oid()?)?.value.default.clone();
         let Some(text) = column.default.clone().or_else(inherited) else { return Ok(false) };
-        let bound = planning.bind_value(&parse_expression(&text)?, table, Assignment::to(Clause::Default, &[column]))?;
+        let bound =
+            planning.bind_value(&parse_expression(&text)?, table, Assignment::to(Clause::Default, &[column]))?;
         Ok(bound.any(&mut |part, _| {
             matches!(&part.node, Node::Call(call) | Node::Quantified { call, .. } if test(&call.function))
         }))

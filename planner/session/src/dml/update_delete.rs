@@ -414,5 +414,6 @@ pub(crate) fn whole_rows(table: &Table, columns: Vec<ArrayRef>, rows: usize) -> 
 }
 
 pub(crate) fn hashes_of_rows(table: &Table, batch: &RecordBatch) -> Result<Vec<u128>, SqlError> {
-    row_hashes(&table.schema.columns, batch.columns(), batch.num_rows()).map_err(|error| SqlError::new(INTERNAL_ERROR, error.to_string()))
+    row_hashes(&table.schema.columns, batch.columns(), batch.num_rows())
+        .map_err(|error| SqlError::new(INTERNAL_ERROR, error.to_string()))
 }

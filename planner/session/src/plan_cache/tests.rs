@@ -397,7 +397,9 @@ fn a_plan_holds_as_long_as_its_tables_stay() {
         sql_type: SqlType::Text,
         not_null: false,
         default: None,
-        modifier: None, missing: None });
+        modifier: None,
+        missing: None,
+    });
     bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![]);
     let fingerprint = Fingerprint::of(sql).unwrap();
     assert!(matches!(plans.find(&asked(&bench, &fingerprint, &[])), Lookup::Worth));

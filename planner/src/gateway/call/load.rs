@@ -1,7 +1,7 @@
 //! Inserts Arrow rows by way of COPY, so that privileges, defaults and constraints are those of SQL.
 
-use arrow::array::{ArrayRef, RecordBatch};
-use arrow::datatypes::{Field, Schema};
+use arrow::array::{ArrayRef, AsArray, RecordBatch};
+use arrow::datatypes::{ArrowNativeType, Field, Schema};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
@@ -41,7 +41,7 @@ impl Call {
     }
 
     /// Like [`Self::load_skipping`], but a row with a known key is merged into the known row, and the skipped rows have
-    /// no order. The first `identity_count` columns tell points apart.
+    /// no order. The first `identity_count` columns tell points apart. Fields of type jsonb must have its normal form.
     pub async fn load_points(
         &mut self,
         table: &Name,
@@ -110,7 +110,7 @@ impl Call {
         identity_count: usize,
     ) -> Result<Vec<Rejected>, SqlError> {
         let format = self.session.format();
-        let convert = |rows: &RecordBatch| target.import(rows, &format);
+        let convert = |rows: &RecordBatch| target.import_points(rows, &format);
         cancellable(&self.cancel, self.session.dml().copy_points(rows, identity_count, &convert)).await
     }
 
@@ -153,6 +153,23 @@ impl Target {
     fn import(&self, rows: &RecordBatch, format: &Format) -> Result<Vec<ArrayRef>, SqlError> {
         self.0.iter().zip(rows.columns()).map(|((name, wanted), array)| import(name, array, wanted, format)).collect()
     }
+
+    /// Like [`Self::import`], without parsing the jsonb that a protocol front end has written.
+    fn import_points(&self, rows: &RecordBatch, format: &Format) -> Result<Vec<ArrayRef>, SqlError> {
+        let columns = self.0.iter().zip(rows.schema_ref().fields()).zip(rows.columns());
+        let imported = columns.map(|(((name, wanted), field), array)| {
+            let is_normal = *wanted == SqlType::Jsonb && SqlType::of_field(field) == Some(SqlType::Jsonb);
+            if is_normal && !may_have_zero(array) { Ok(array.clone()) } else { import(name, array, wanted, format) }
+        });
+        imported.collect()
+    }
+}
+
+/// Whether JSON values may have an escaped zero byte, which jsonb rejects.
+fn may_have_zero(array: &ArrayRef) -> bool {
+    let json = array.as_string::<i32>();
+    let bytes = &json.values()[json.offsets()[0].as_usize()..json.offsets()[array.len()].as_usize()];
+    memchr::memmem::find(bytes, br"\u0000").is_some()
 }
 
 /// The columns of a CREATE TABLE for such rows.

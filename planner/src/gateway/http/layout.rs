@@ -18,6 +18,7 @@ use meridian_proto::schema::Column;
 use ring::digest::{SHA256, digest};
 
 use super::points::{Group, Protocol, TIME};
+use super::remote_write::{LABELS, with_labels_as_sent};
 use crate::gateway::call::load::{NAME_BYTES_MAX, column_definition, identifier, qualified};
 use crate::gateway::columnar::import::column_type;
 
@@ -59,7 +60,8 @@ impl<'a> Layout<'a> {
     /// The group with the table's names for its columns, and with the columns that the table's key needs.
     pub fn fit(&self, group: &Group) -> Result<Group, SqlError> {
         if self.protocol == Protocol::RemoteWrite {
-            return Ok(group.clone());
+            let is_jsonb = column(self.table, LABELS).is_none_or(|labels| labels.sql_type == SqlType::Jsonb);
+            return if is_jsonb { Ok(group.clone()) } else { with_labels_as_sent(group) };
         }
         let (identity, keys) = group.names();
         let tags: Vec<_> =
@@ -83,7 +85,8 @@ impl<'a> Layout<'a> {
     fn own_columns(&self, group: &Group) -> Result<Vec<(Field, ArrayRef)>, SqlError> {
         let mut columns = Vec::<(Field, ArrayRef)>::new();
         if self.has_series {
-            let series = FixedSizeBinaryArray::try_from_iter(group.ids.iter().map(|id| id.series))?;
+            let hashes: Vec<[u8; 16]> = group.ids.iter().map(|id| id.series).collect();
+            let series = FixedSizeBinaryArray::try_new(16, hashes.into_flattened().into(), None)?;
             columns.push((SqlType::Uuid.field(SERIES, true), Arc::new(series)));
         }
         if self.has_nanos {

@@ -3,143 +3,183 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::array::{ArrayBuilder, ArrayRef, RecordBatch, TimestampMicrosecondArray, make_builder};
-use arrow::datatypes::DataType;
-use meridian_client::Value;
+use arrow::array::{
+    ArrayRef, BinaryBuilder, BooleanArray, Float64Array, Int64Array, RecordBatch, StringArray,
+    TimestampMicrosecondArray, UInt64Array,
+};
+use bytes::Bytes;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{BAD_COPY_FILE_FORMAT, DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 use meridian_proto::types::UTC;
-use ring::digest::{SHA256, digest};
 
 use super::lines::{FieldValue, Line, Lines};
 use super::points::{Group, PointId, Points, Protocol, Skipped, TIME, check_column_count};
+use super::series_cache::SeriesCache;
 
 /// The least timestamp that `auto` does not read as seconds, as in InfluxDB 3. It lies in the year 2128.
 const AUTO_SECONDS_END: u64 = 5_000_000_000;
 
 /// Lines with the same measurement, keys and types.
 struct Shape {
+    key: Vec<u8>,
     table: String,
-    tag_count: usize,
-    columns: Vec<(String, Box<dyn ArrayBuilder>)>,
+    tags: Vec<(String, BinaryBuilder)>,
+    fields: Vec<(String, FieldColumn)>,
     ids: Vec<PointId>,
     numbers: Vec<usize>,
 }
 
+enum FieldColumn {
+    Integer(Vec<i64>),
+    Unsigned(Vec<u64>),
+    Float(Vec<f64>),
+    Text(BinaryBuilder),
+    Boolean(Vec<bool>),
+}
+
+#[derive(Default)]
+struct Shapes {
+    /// Shapes in the order of their first lines, since the first line with a new field decides the column's type.
+    all: Vec<Shape>,
+    positions: HashMap<Vec<u8>, usize>,
+    /// The key and the position of the last line's shape.
+    key: Vec<u8>,
+    last: usize,
+    column_count: usize,
+}
+
 /// Lines without a timestamp get `now_us`.
-pub fn decode(body: &[u8], precision: &str, now_us: i64) -> Result<Points, SqlError> {
+pub fn decode(body: &[u8], precision: &str, now_us: i64, cache: &SeriesCache) -> Result<Points, SqlError> {
     let unit_ns = unit_ns(precision)?;
-    let (mut shapes, mut skipped) = (HashMap::<Vec<u8>, Shape>::new(), Skipped::default());
-    let (mut column_count, mut scratch) = (0, Vec::new());
-    for (number, line) in Lines::new(body) {
-        let (time_ns, line) = match line.and_then(|line| with_time(line, unit_ns, now_us)) {
-            Ok(timed) => timed,
-            Err(error) => {
-                skipped.add(number, 1, error);
-                continue;
-            }
-        };
-        let id = PointId { series: series(&line, &mut scratch), time_ns };
-        write_shape(&line, &mut scratch);
-        if let Some(shape) = shapes.get_mut(&scratch) {
-            shape.push(number, id, &line);
-        } else {
-            column_count += 1 + line.tags.len() + line.fields.len();
-            check_column_count(column_count)?;
-            shapes.entry(scratch.clone()).or_insert_with(|| Shape::new(&line)).push(number, id, &line);
+    let (mut shapes, mut skipped) = (Shapes::default(), Skipped::default());
+    let (mut lines, mut line) = (Lines::new(body, cache), Line::default());
+    while let Some((number, outcome)) = lines.read_next(&mut line) {
+        match outcome.and_then(|()| take_time(&mut line, unit_ns, now_us)) {
+            Ok(time_ns) => shapes.of_line(&line)?.push(number, time_ns, &line),
+            Err(error) => skipped.add(number, 1, error),
         }
     }
-    let mut groups = shapes.into_values().map(Shape::finish).collect::<Result<Vec<_>, _>>()?;
-    // The first line with a new field decides the column's type.
-    groups.sort_by_key(|group| group.origins[0]);
+    let groups = shapes.all.into_iter().map(Shape::finish).collect::<Result<_, _>>()?;
     Ok(Points { protocol: Protocol::Lines, groups, skipped })
 }
 
+impl Shapes {
+    fn of_line(&mut self, line: &Line) -> Result<&mut Shape, SqlError> {
+        line.series.joined_names().clone_into(&mut self.key);
+        for (name, value) in &line.fields {
+            self.key.push(separator(value));
+            self.key.extend_from_slice(name.as_bytes());
+        }
+        if self.all.get(self.last).is_none_or(|last| last.key != self.key) {
+            self.last = self.positions.get(&self.key).copied().unwrap_or(self.all.len());
+        }
+        if self.last == self.all.len() {
+            self.column_count += 1 + line.series.tag_values().count() + line.fields.len();
+            check_column_count(self.column_count)?;
+            self.positions.insert(self.key.clone(), self.last);
+            self.all.push(Shape::new(self.key.clone(), line));
+        }
+        Ok(&mut self.all[self.last])
+    }
+}
+
 impl Shape {
-    fn new(line: &Line) -> Self {
-        let tags = line.tags.iter().map(|(key, _)| (key, DataType::Utf8));
-        let keys = tags.chain(line.fields.iter().map(|(key, value)| (key, kind(value).0)));
+    fn new(key: Vec<u8>, line: &Line) -> Self {
+        let mut names = line.series.names();
         Self {
-            table: line.measurement.to_string(),
-            tag_count: line.tags.len(),
-            columns: keys.map(|(key, data_type)| (key.to_string(), make_builder(&data_type, 0))).collect(),
+            key,
+            table: names.next().unwrap_or_default(),
+            tags: names.map(|name| (name, BinaryBuilder::with_capacity(0, 0))).collect(),
+            fields: line.fields.iter().map(|(name, value)| (name.to_string(), FieldColumn::new(value))).collect(),
             ids: Vec::new(),
             numbers: Vec::new(),
         }
     }
 
-    fn push(&mut self, number: usize, id: PointId, line: &Line) {
+    fn push(&mut self, number: usize, time_ns: i64, line: &Line) {
         self.numbers.push(number);
-        self.ids.push(id);
-        let mut columns = self.columns.iter_mut().map(|(_, column)| column.as_mut());
-        for ((_, tag), column) in line.tags.iter().zip(&mut columns) {
-            Value::append(Some(&**tag), column);
+        self.ids.push(PointId { series: line.series.hash(), time_ns });
+        for ((_, column), value) in self.tags.iter_mut().zip(line.series.tag_values()) {
+            column.append_value(value);
         }
-        for ((_, field), column) in line.fields.iter().zip(columns) {
-            match field {
-                FieldValue::Integer(value) => Value::append(Some(value), column),
-                FieldValue::Unsigned(value) => Value::append(Some(value), column),
-                FieldValue::Float(value) => Value::append(Some(value), column),
-                FieldValue::Text(value) => Value::append(Some(&**value), column),
-                FieldValue::Boolean(value) => Value::append(Some(value), column),
-            };
+        for ((_, column), (_, value)) in self.fields.iter_mut().zip(&line.fields) {
+            column.push(value);
         }
     }
 
     fn finish(self) -> Result<Group, SqlError> {
         let times = TimestampMicrosecondArray::from_iter_values(self.ids.iter().map(|id| id.time_ns.div_euclid(1000)));
-        let times: ArrayRef = Arc::new(times.with_timezone(UTC));
-        let others = self.columns.into_iter().map(|(name, mut column)| (name, column.finish(), true));
-        let rows =
-            RecordBatch::try_from_iter_with_nullable([(TIME.to_owned(), times, false)].into_iter().chain(others))?;
-        Ok(Group { table: self.table, rows, identity_count: 1 + self.tag_count, ids: self.ids, origins: self.numbers })
+        let mut columns = vec![(TIME.to_owned(), Arc::new(times.with_timezone(UTC)) as ArrayRef, false)];
+        let identity_count = 1 + self.tags.len();
+        let tags = self.tags.into_iter().map(|(name, values)| (name, FieldColumn::Text(values)));
+        for (name, column) in tags.chain(self.fields) {
+            columns.push((name, column.finish()?, true));
+        }
+        let rows = RecordBatch::try_from_iter_with_nullable(columns)?;
+        Ok(Group {
+            table: self.table,
+            rows,
+            identity_count,
+            ids: self.ids,
+            origins: self.numbers,
+            request: Bytes::new(),
+        })
     }
 }
 
-/// The line's time in nanoseconds, and the line without a field of that name, which InfluxDB drops too. A time must fit
+impl FieldColumn {
+    fn new(value: &FieldValue) -> Self {
+        match value {
+            FieldValue::Integer(_) => Self::Integer(Vec::new()),
+            FieldValue::Unsigned(_) => Self::Unsigned(Vec::new()),
+            FieldValue::Float(_) => Self::Float(Vec::new()),
+            FieldValue::Text(_) => Self::Text(BinaryBuilder::with_capacity(0, 0)),
+            FieldValue::Boolean(_) => Self::Boolean(Vec::new()),
+        }
+    }
+
+    fn push(&mut self, value: &FieldValue) {
+        match (self, value) {
+            (Self::Integer(values), FieldValue::Integer(value)) => values.push(*value),
+            (Self::Unsigned(values), FieldValue::Unsigned(value)) => values.push(*value),
+            (Self::Float(values), FieldValue::Float(value)) => values.push(*value),
+            (Self::Text(values), FieldValue::Text(value)) => values.append_value(value.as_bytes()),
+            (Self::Boolean(values), FieldValue::Boolean(value)) => values.push(*value),
+            _ => unreachable!("the key of a shape has the types of its fields"),
+        }
+    }
+
+    fn finish(self) -> Result<ArrayRef, SqlError> {
+        Ok(match self {
+            Self::Integer(values) => Arc::new(Int64Array::from(values)),
+            Self::Unsigned(values) => Arc::new(UInt64Array::from(values)),
+            Self::Float(values) => Arc::new(Float64Array::from(values)),
+            Self::Text(mut values) => Arc::new(StringArray::try_from_binary(values.finish())?),
+            Self::Boolean(values) => Arc::new(BooleanArray::from(values)),
+        })
+    }
+}
+
+/// Returns the line's time in nanoseconds, and drops a field of that name, as InfluxDB does. A time must fit
 /// 64 bits, so a wrong precision creates no chunks in far years.
-fn with_time(mut line: Line, unit_ns: Option<i64>, now_us: i64) -> Result<(i64, Line), SqlError> {
+fn take_time(line: &mut Line, unit_ns: Option<i64>, now_us: i64) -> Result<i64, SqlError> {
     line.fields.retain(|(key, _)| key != TIME);
     if line.fields.is_empty() {
         return Err(SqlError::new(BAD_COPY_FILE_FORMAT, format!("expected a field other than \"{TIME}\"")));
     }
     let (count, unit_ns) =
         line.timestamp.map_or((now_us, 1000), |count| (count, unit_ns.unwrap_or(likely_unit_ns(count))));
-    let time_ns =
-        count.checked_mul(unit_ns).ok_or_else(|| SqlError::new(DATETIME_FIELD_OVERFLOW, "timestamp out of range"))?;
-    Ok((time_ns, line))
+    count.checked_mul(unit_ns).ok_or_else(|| SqlError::new(DATETIME_FIELD_OVERFLOW, "timestamp out of range"))
 }
 
-/// The first half of the SHA-256 of the tags, with a zero byte after each key and each value. Tables store this hash,
-/// so it must never change.
-fn series(line: &Line, scratch: &mut Vec<u8>) -> [u8; 16] {
-    scratch.clear();
-    for text in line.tags.iter().flat_map(|(key, value)| [key, value]) {
-        scratch.extend_from_slice(text.as_bytes());
-        scratch.push(0);
-    }
-    digest(&SHA256, scratch).as_ref().first_chunk().copied().unwrap_or_default()
-}
-
-/// Writes the key of a line's shape. Its separators are bytes that UTF-8 never has.
-fn write_shape(line: &Line, shape: &mut Vec<u8>) {
-    shape.clear();
-    shape.extend_from_slice(line.measurement.as_bytes());
-    let tags = line.tags.iter().map(|(key, _)| (key, 0xff));
-    for (key, separator) in tags.chain(line.fields.iter().map(|(key, value)| (key, kind(value).1))) {
-        shape.push(separator);
-        shape.extend_from_slice(key.as_bytes());
-    }
-}
-
-/// A field's type, and the separator that stands for it.
-fn kind(value: &FieldValue) -> (DataType, u8) {
+/// The byte that stands for a field's type in the key of a shape. UTF-8 never has these bytes.
+fn separator(value: &FieldValue) -> u8 {
     match value {
-        FieldValue::Integer(_) => (DataType::Int64, 0xfa),
-        FieldValue::Unsigned(_) => (DataType::UInt64, 0xfb),
-        FieldValue::Float(_) => (DataType::Float64, 0xfc),
-        FieldValue::Text(_) => (DataType::Utf8, 0xfd),
-        FieldValue::Boolean(_) => (DataType::Boolean, 0xfe),
+        FieldValue::Integer(_) => 0xfa,
+        FieldValue::Unsigned(_) => 0xfb,
+        FieldValue::Float(_) => 0xfc,
+        FieldValue::Text(_) => 0xfd,
+        FieldValue::Boolean(_) => 0xfe,
     }
 }
 

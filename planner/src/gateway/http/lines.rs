@@ -6,15 +6,29 @@ use std::borrow::Cow;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{BAD_COPY_FILE_FORMAT, CHARACTER_NOT_IN_REPERTOIRE, NUMERIC_VALUE_OUT_OF_RANGE};
 
+use super::line_series::{LineSeries, Tag};
+use super::points::Protocol;
+use super::series_cache::SeriesCache;
+
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Times that a body may be read again after unclosed quotes. Lines that each leave one open would take quadratic time.
 const REREADS_MAX: usize = 4;
+/// The bytes that can end a name, escape a separator, or make a name invalid.
+static SPECIAL_BYTES: [bool; 256] = {
+    let (mut table, mut rest) = ([false; 256], b", =\n\\\0".as_slice());
+    while let [byte, later @ ..] = rest {
+        table[*byte as usize] = true;
+        rest = later;
+    }
+    table
+};
 
-#[derive(Debug, Default, PartialEq)]
+/// The line that was read last. All lines of a body use the same buffers.
+#[derive(Default)]
 pub struct Line<'a> {
-    pub measurement: Cow<'a, str>,
-    /// Tags in the order of their keys.
-    pub tags: Vec<(Cow<'a, str>, Cow<'a, str>)>,
+    pub series: LineSeries,
+    /// The tags of a series that is not cached.
+    tags: Vec<Tag<'a>>,
     /// Fields in the order of their keys. A repeated key has its last value.
     pub fields: Vec<(Cow<'a, str>, FieldValue<'a>)>,
     pub timestamp: Option<i64>,
@@ -32,6 +46,9 @@ pub enum FieldValue<'a> {
 /// The lines of a body with their numbers, from 1. Comments and empty lines are left out.
 pub struct Lines<'a> {
     rest: &'a [u8],
+    /// The whole body, or nothing if it is no valid UTF-8. One check costs less than one for each name and number.
+    valid: &'a str,
+    cache: &'a SeriesCache,
     number: usize,
     /// Bytes that may still be read again.
     reread_bytes: usize,
@@ -40,6 +57,8 @@ pub struct Lines<'a> {
 /// Reads one line.
 struct Scanner<'a> {
     text: &'a [u8],
+    /// The same text, or nothing if the body is no valid UTF-8.
+    valid: &'a str,
     at: usize,
     /// Whether `\\` in a name is one backslash, as in InfluxDB 3. In InfluxDB 1 and 2 it is two.
     pairs_backslashes: bool,
@@ -51,25 +70,44 @@ struct Scanner<'a> {
 type Expected = &'static str;
 
 impl<'a> Lines<'a> {
-    pub fn new(body: &'a [u8]) -> Self {
+    pub fn new(body: &'a [u8], cache: &'a SeriesCache) -> Self {
         Self {
             rest: body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body),
+            valid: str::from_utf8(body).unwrap_or_default(),
+            cache,
             number: 1,
             reread_bytes: body.len() * REREADS_MAX,
         }
     }
 
-    /// Reads the line at the start of the rest. Returns it with its length, which may include line breaks in strings.
-    fn read(&mut self) -> (Result<Line<'a>, SqlError>, usize) {
-        let mut scanner = Scanner { text: self.rest, at: 0, pairs_backslashes: false, fault: None };
-        let expected = match scanner.line() {
-            Ok(line) => return (scanner.fault.map_or(Ok(line), Err), scanner.at),
-            Err(expected) => expected,
+    /// Reads the next line into `line`. Returns its number, and the error of a bad line.
+    pub fn read_next(&mut self, line: &mut Line<'a>) -> Option<(usize, Result<(), SqlError>)> {
+        loop {
+            match *self.rest.first()? {
+                b'#' => self.skip(end_of_line(self.rest, 0)),
+                space if space.is_ascii_whitespace() => {
+                    self.number += usize::from(space == b'\n');
+                    self.rest = &self.rest[1..];
+                }
+                _ => break,
+            }
+        }
+        let (number, (outcome, length)) = (self.number, self.read(line));
+        self.skip(length);
+        Some((number, outcome))
+    }
+
+    /// Reads the line at the start of the rest. Also returns its length, which may include line breaks in strings.
+    fn read(&mut self, line: &mut Line<'a>) -> (Result<(), SqlError>, usize) {
+        let valid = self.valid.get(self.valid.len().saturating_sub(self.rest.len())..).unwrap_or_default();
+        let mut scanner = Scanner { text: self.rest, valid, at: 0, pairs_backslashes: false, fault: None };
+        let Err(expected) = scanner.cached_series(line, self.cache).and_then(|()| scanner.fields_and_time(line)) else {
+            return (scanner.fault.map_or(Ok(()), Err), scanner.at);
         };
         // A tag that ends with a doubled backslash has no other reading.
-        let mut pairing = Scanner { text: self.rest, at: 0, pairs_backslashes: true, fault: None };
-        if let Ok(line) = pairing.line() {
-            return (pairing.fault.map_or(Ok(line), Err), pairing.at);
+        let mut pairing = Scanner { text: self.rest, valid, at: 0, pairs_backslashes: true, fault: None };
+        if pairing.series(line).and_then(|()| pairing.fields_and_time(line)).is_ok() {
+            return (pairing.fault.map_or(Ok(()), Err), pairing.at);
         }
         let (first_end, reached) = (end_of_line(self.rest, 0), scanner.at.max(pairing.at));
         self.reread_bytes = self.reread_bytes.saturating_sub(reached.saturating_sub(first_end));
@@ -83,29 +121,40 @@ impl<'a> Lines<'a> {
     }
 }
 
-impl<'a> Iterator for Lines<'a> {
-    type Item = (usize, Result<Line<'a>, SqlError>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            self.skip(self.rest.len() - self.rest.trim_ascii_start().len());
-            if *self.rest.first()? != b'#' {
-                let (number, (line, length)) = (self.number, self.read());
-                self.skip(length);
-                return Some((number, line));
-            }
-            self.skip(end_of_line(self.rest, 0));
-        }
-    }
-}
-
 impl<'a> Scanner<'a> {
-    fn line(&mut self) -> Result<Line<'a>, Expected> {
-        let mut line = Line { measurement: self.name(b", ", b", ").ok_or("a measurement")?, ..Line::default() };
+    fn cached_series(&mut self, line: &mut Line<'a>, cache: &SeriesCache) -> Result<(), Expected> {
+        let key = series_key(self.text);
+        if cache.get(Protocol::Lines, key, &mut line.series.bytes) {
+            self.at = key.len();
+            return Ok(());
+        }
+        self.series(line)?;
+        if self.fault.is_none() && self.at == key.len() {
+            cache.insert(Protocol::Lines, key, &line.series.bytes);
+        }
+        Ok(())
+    }
+
+    fn series(&mut self, line: &mut Line<'a>) -> Result<(), Expected> {
+        let measurement = self.name(false, b", ").ok_or("a measurement")?;
+        line.tags.clear();
         while self.take(b',') {
             let key = self.key().ok_or("tag=value")?;
-            line.tags.push((key, self.name(b", ", b", =").ok_or("the value of a tag")?));
+            line.tags.push((key, self.name(false, b", =").ok_or("the value of a tag")?));
         }
+        if !line.tags.is_sorted_by(|left, right| left.0 < right.0) {
+            line.tags.sort_unstable();
+            if let Some(pair) = line.tags.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+                self.note(BAD_COPY_FILE_FORMAT, format!("tag \"{}\" is given twice", pair[0].0));
+            }
+        }
+        line.series.set(&measurement, &line.tags);
+        Ok(())
+    }
+
+    fn fields_and_time(&mut self, line: &mut Line<'a>) -> Result<(), Expected> {
+        line.fields.clear();
+        line.timestamp = None;
         self.skip_all(b" ");
         while line.fields.is_empty() || self.take(b',') {
             let key = self.key().ok_or("field=value")?;
@@ -118,30 +167,37 @@ impl<'a> Scanner<'a> {
         if !self.is_at_end() {
             return Err("the end of the line");
         }
-        self.sort(&mut line);
-        Ok(line)
-    }
-
-    fn sort(&mut self, line: &mut Line<'a>) {
-        line.tags.sort_unstable();
-        if let Some(pair) = line.tags.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            self.note(BAD_COPY_FILE_FORMAT, format!("tag \"{}\" is given twice", pair[0].0));
+        if !line.fields.is_sorted_by(|left, right| left.0 < right.0) {
+            line.fields.reverse();
+            line.fields.sort_by(|left, right| left.0.cmp(&right.0));
+            line.fields.dedup_by(|left, right| left.0 == right.0);
         }
-        line.fields.reverse();
-        line.fields.sort_by(|left, right| left.0.cmp(&right.0));
-        line.fields.dedup_by(|left, right| left.0 == right.0);
+        Ok(())
     }
 
     fn key(&mut self) -> Option<Cow<'a, str>> {
-        self.name(b", =", b", =").filter(|_| self.take(b'='))
+        self.name(true, b", =").filter(|_| self.take(b'='))
     }
 
-    /// Reads up to one of `ends` or a line break. A backslash before one of `escaped` makes that byte part of the name.
-    fn name(&mut self, ends: &[u8], escaped: &[u8]) -> Option<Cow<'a, str>> {
+    /// Reads up to a separator. A backslash before one of `escaped` makes that byte part of the name.
+    fn name(&mut self, is_key: bool, escaped: &[u8]) -> Option<Cow<'a, str>> {
+        let is_end = |byte: u8| matches!(byte, b',' | b' ' | b'\n') || (is_key && byte == b'=');
+        let rest = &self.text[self.at..];
+        let plain = rest.iter().position(|byte| SPECIAL_BYTES[usize::from(*byte)]).filter(|end| is_end(rest[*end]));
+        if let Some(name) = plain.and_then(|length| self.take_valid(length)) {
+            return (!name.is_empty()).then_some(Cow::Borrowed(name));
+        }
         let pairs = self.pairs_backslashes;
-        let is_end = |byte: u8| byte == b'\n' || ends.contains(&byte);
         let name = self.unescaped(is_end, |byte| escaped.contains(&byte) || (pairs && byte == b'\\'));
         (!name.is_empty()).then(|| self.decoded(name))
+    }
+
+    /// Takes the next bytes if they are UTF-8.
+    fn take_valid(&mut self, length: usize) -> Option<&'a str> {
+        let range = self.at..self.at + length;
+        let text = self.valid.get(range.clone()).or_else(|| str::from_utf8(&self.text[range]).ok())?;
+        self.at += length;
+        Some(text)
     }
 
     fn value(&mut self) -> Result<FieldValue<'a>, Expected> {
@@ -177,9 +233,8 @@ impl<'a> Scanner<'a> {
     /// The bytes of a number or a boolean.
     fn word(&mut self) -> &'a str {
         let rest = &self.text[self.at..];
-        let length = rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count();
-        self.at += length;
-        std::str::from_utf8(&rest[..length]).unwrap_or_default()
+        let is_in_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
+        self.take_valid(rest.iter().position(|byte| !is_in_word(byte)).unwrap_or(rest.len())).unwrap_or_default()
     }
 
     fn unescaped(&mut self, is_end: impl Fn(u8) -> bool, is_escaped: impl Fn(u8) -> bool) -> Cow<'a, [u8]> {
@@ -234,6 +289,12 @@ impl<'a> Scanner<'a> {
     }
 }
 
+/// The measurement and tags of the first line: its bytes up to the first space that is not escaped.
+fn series_key(text: &[u8]) -> &[u8] {
+    let is_end = |end: &usize| text[*end] == b'\n' || !text[..*end].ends_with(b"\\");
+    &text[..memchr::memchr2_iter(b' ', b'\n', text).find(is_end).unwrap_or(text.len())]
+}
+
 fn end_of_line(text: &[u8], from: usize) -> usize {
     memchr::memchr(b'\n', &text[from..]).map_or(text.len(), |length| from + length)
 }
@@ -245,20 +306,40 @@ mod tests {
 
     use super::*;
 
+    fn shown(Line { series, fields, timestamp, .. }: &Line) -> String {
+        let tags = series.names().skip(1).zip(series.tag_values());
+        let tags = tags.map(|(key, value)| format!("|{key}:{}", str::from_utf8(value).unwrap()));
+        let fields = fields.iter().map(|(key, value)| match value {
+            FieldValue::Text(text) => format!("|{key}='{text}'"),
+            other => format!("|{key}={other:?}"),
+        });
+        series.names().take(1).chain(tags).chain(fields).chain(timestamp.map(|time| format!("@{time}"))).collect()
+    }
+
+    fn read_all(body: &[u8], cache: &SeriesCache) -> Vec<(usize, String)> {
+        let (mut lines, mut line, mut all) = (Lines::new(body, cache), Line::default(), Vec::new());
+        while let Some((number, outcome)) = lines.read_next(&mut line) {
+            all.push((number, outcome.map_or_else(|error| error.sqlstate, |()| shown(&line))));
+        }
+        all
+    }
+
+    /// The second round finds the series cached.
     fn check(body: &[u8], expected: &[&str]) {
-        let shown = |(number, line): (usize, Result<Line, SqlError>)| match line {
-            Ok(Line { measurement, tags, fields, timestamp }) => {
-                let tags = tags.iter().map(|(key, value)| format!("|{key}:{value}"));
-                let fields = fields.iter().map(|(key, value)| match value {
-                    FieldValue::Text(text) => format!("|{key}='{text}'"),
-                    other => format!("|{key}={other:?}"),
-                });
-                let rest: String = tags.chain(fields).chain(timestamp.map(|time| format!("@{time}"))).collect();
-                format!("{number} {measurement}{rest}")
-            }
-            Err(error) => format!("{number} {}", error.sqlstate),
-        };
-        assert_eq!(Lines::new(body).map(shown).collect::<Vec<_>>(), expected);
+        let cache = SeriesCache::new(1 << 20);
+        for _ in 0..2 {
+            let lines = read_all(body, &cache).into_iter().map(|(number, line)| format!("{number} {line}"));
+            assert_eq!(lines.collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn a_cached_series_is_not_parsed_again() {
+        let (cache, mut parsed) = (SeriesCache::new(1 << 20), Vec::new());
+        read_all(br"m,a=b\ c v=t", &cache);
+        assert!(cache.get(Protocol::Lines, br"m,a=b\ c", &mut parsed));
+        cache.insert(Protocol::Lines, b"other", &parsed);
+        assert_eq!(read_all(b"other v=t", &cache)[0].1, "m|a:b c|v=Boolean(true)");
     }
 
     #[test]
@@ -286,13 +367,17 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_are_read_to_their_end() {
-        let (mut random, bytes) = (StdRng::seed_from_u64(1), b"m1i,= \"\\\n#\xb0");
+    fn any_bytes_are_read_to_their_end_and_alike_with_and_without_the_cache() {
+        let (mut random, caches) = (StdRng::seed_from_u64(1), [0, 1 << 20].map(SeriesCache::new));
+        let parts: Vec<&[u8]> =
+            b"m1i,= \"\\\n#\xb0".chunks(1).chain([&b"\nm"[..], b",a=b", b" v=1", b" v=1\nm"]).collect();
         for _ in 0..20_000 {
-            let body: Vec<u8> =
-                (0..random.random_range(0..24)).map(|_| bytes[random.random_range(0..bytes.len())]).collect();
-            let numbers: Vec<_> = Lines::new(&body).map(|(number, _)| number).collect();
-            assert!(numbers.is_sorted_by(|left, right| left < right), "{body:?}");
+            let body: Vec<u8> = (0..random.random_range(0..16))
+                .flat_map(|_| parts[random.random_range(0..parts.len())])
+                .copied()
+                .collect();
+            let [uncached, cached] = caches.each_ref().map(|cache| read_all(&body, cache));
+            assert!(cached == uncached && cached.is_sorted_by(|left, right| left.0 < right.0), "{body:?}");
         }
     }
 }

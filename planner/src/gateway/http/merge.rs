@@ -1,7 +1,7 @@
 //! Unites the lines of a point that lie in different groups, such as the three lines of Telegraf's `system`. Each field
 //! gets its last value. The table would merge them too, but by one change for each group and not in the lines' order.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use arrow::array::{RecordBatch, UInt32Array};
@@ -65,13 +65,17 @@ pub fn select(groups: &[Group], mut lines: Vec<Place>) -> Result<Vec<Group>, Sql
 /// The lines of each point that has some in several groups. Points and lines are in the order of the request.
 fn split_points(groups: &[Group], table: &Table) -> Vec<Vec<Place>> {
     let fields = ids_of(table, groups.iter().flat_map(|group| group.names().1));
-    let mut points = HashMap::<PointId, Vec<Place>>::new();
+    let mut lines = Vec::<(PointId, Place)>::new();
     for (number, group) in groups.iter().enumerate().filter(|(_, group)| is_keyed(group, table, &fields)) {
-        (0..).zip(&group.ids).for_each(|(row, id)| points.entry(*id).or_default().push((number, row)));
+        lines.extend((0..).zip(&group.ids).map(|(row, id)| (*id, (number, row))));
     }
+    lines.sort_unstable_by_key(|(id, _)| (u128::from_le_bytes(id.series), id.time_ns));
     let origin = |(group, row): &Place| groups[*group].origins[*row as usize];
-    let mut split: Vec<_> =
-        points.into_values().filter(|lines| lines.iter().any(|line| line.0 != lines[0].0)).collect();
+    let points = lines.chunk_by(|left, right| left.0 == right.0).map(|point| point.iter().map(|(_, place)| *place));
+    let mut split: Vec<Vec<Place>> = points
+        .filter(|places| !places.clone().is_sorted_by(|left, right| left.0 == right.0))
+        .map(Iterator::collect)
+        .collect();
     split.iter_mut().for_each(|lines| lines.sort_unstable_by_key(origin));
     split.sort_unstable_by_key(|lines| origin(&lines[0]));
     split
@@ -131,6 +135,7 @@ fn joined(parts: Vec<United>) -> Result<United, SqlError> {
         identity_count: first.identity_count,
         ids: groups.clone().flat_map(|group| &group.ids).copied().collect(),
         origins: groups.flat_map(|group| &group.origins).copied().collect(),
+        request: first.request.clone(),
     };
     Ok(United { group, lines: parts.into_iter().flat_map(|part| part.lines).collect() })
 }

@@ -2,9 +2,12 @@
 //! Senders repeat a request after a status of 5xx, and discard it after most others.
 
 mod points;
+mod series_cache;
 
+mod line_series;
 mod lines;
 mod line_protocol;
+mod protobuf;
 mod remote_write;
 
 mod layout;
@@ -21,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
-use axum::extract::Request;
+use axum::extract::{Request, State};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
@@ -42,6 +45,7 @@ use tokio::time::timeout;
 use self::buckets::Bucket;
 use self::points::{Points, Protocol};
 use self::probes::json_response;
+use self::series_cache::SeriesCache;
 use self::write::Wishes;
 use super::call::Caller;
 
@@ -52,9 +56,9 @@ const INFLATE_STEP_BYTES: u64 = 1 << 20;
 /// Time for which the body of a refused request is still read.
 const DISCARD_MAX: Duration = Duration::from_secs(5);
 
-pub fn routes() -> Router {
+pub fn routes(series_cache_bytes: usize) -> Router {
     let lines = |usual: &'static str| {
-        post(move |Extension(caller): Extension<Arc<Caller>>, request: Request| write_lines(caller, request, usual))
+        post(move |State(cache), Extension(caller), request: Request| write_lines(cache, caller, request, usual))
     };
     Router::new()
         .route("/write", lines("ns"))
@@ -62,6 +66,7 @@ pub fn routes() -> Router {
         .route("/api/v3/write_lp", lines("auto"))
         .route("/query", post(query).get(query))
         .route("/api/v1/write", post(write_samples))
+        .with_state(Arc::new(SeriesCache::new(series_cache_bytes)))
 }
 
 /// Whether one of the routes takes points at this path.
@@ -70,7 +75,12 @@ pub fn is_write(path: &str) -> bool {
 }
 
 /// `usual` is the route's precision for a request that names none.
-async fn write_lines(caller: Arc<Caller>, request: Request, usual: &str) -> Result<StatusCode, Response> {
+async fn write_lines(
+    cache: Arc<SeriesCache>,
+    caller: Arc<Caller>,
+    request: Request,
+    usual: &str,
+) -> Result<StatusCode, Response> {
     let uri = request.uri().clone();
     let given = |name| parameter(&uri, name).filter(|value| !value.is_empty());
     let precision = given("precision").unwrap_or_else(|| usual.to_owned());
@@ -78,11 +88,15 @@ async fn write_lines(caller: Arc<Caller>, request: Request, usual: &str) -> Resu
         bucket: Bucket::new(Protocol::Lines, &caller.permit.database.name, |name| parameter(&uri, name)),
         accepts_partial: given("accept_partial").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
     };
-    let decode = move |body: Vec<u8>| line_protocol::decode(&body, &precision, clock_us());
+    let decode = move |body: Vec<u8>| line_protocol::decode(&body, &precision, clock_us(), &cache);
     write(caller, request, wishes, decode).await.map_err(response_of)
 }
 
-async fn write_samples(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<StatusCode, Response> {
+async fn write_samples(
+    State(cache): State<Arc<SeriesCache>>,
+    Extension(caller): Extension<Arc<Caller>>,
+    request: Request,
+) -> Result<StatusCode, Response> {
     // Version 2.0 uses other field numbers, and would be read as a request without samples.
     let content_type = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if content_type.contains("proto=") && !content_type.contains("proto=prometheus.WriteRequest") {
@@ -92,7 +106,9 @@ async fn write_samples(Extension(caller): Extension<Arc<Caller>>, request: Reque
     let bucket =
         Bucket::new(Protocol::RemoteWrite, &caller.permit.database.name, |name| parameter(request.uri(), name));
     let wishes = Wishes { bucket, accepts_partial: true };
-    write(caller, request, wishes, |body| remote_write::decode(body.into(), table)).await.map_err(response_of)
+    write(caller, request, wishes, move |body| remote_write::decode(body.into(), table, &cache))
+        .await
+        .map_err(response_of)
 }
 
 /// The statement is in the URL or in a form.
@@ -117,11 +133,12 @@ async fn write(
 
 pub async fn read_body(caller: &Caller, request: Request) -> Result<Vec<u8>, SqlError> {
     let (head, body) = request.into_parts();
-    if let Err(error) = caller.reserve(usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX)).await {
+    let announced_bytes = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    if let Err(error) = caller.reserve(announced_bytes).await {
         discard(body).await;
         return Err(error);
     }
-    let (mut pieces, mut body) = (body.into_data_stream(), Vec::new());
+    let (mut pieces, mut body) = (body.into_data_stream(), Vec::with_capacity(announced_bytes));
     while let Some(piece) = caller.receive(&mut pieces).await? {
         caller.reserve(body.len() + piece.len()).await?;
         body.extend_from_slice(&piece);

@@ -2,6 +2,7 @@
 
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
+use bytes::Bytes;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 
@@ -35,6 +36,8 @@ pub struct Group {
     pub ids: Vec<PointId>,
     /// The number of each row's line or series in the request, from 1.
     pub origins: Vec<usize>,
+    /// The body of a remote write, for tables that keep the order of labels; empty for line protocol.
+    pub request: Bytes,
 }
 
 /// The lines of a measurement that have the same id are one point.
@@ -71,6 +74,7 @@ impl Group {
             identity_count: self.identity_count,
             ids: rows.iter().map(|row| self.ids[*row as usize]).collect(),
             origins: rows.iter().map(|row| self.origins[*row as usize]).collect(),
+            request: self.request.clone(),
         })
     }
 

@@ -61,9 +61,15 @@ trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
 
 /// Serves connections until the gateway closes. Then waits up to `drain` for their calls to end.
-pub async fn serve(door: Arc<Door>, mut connections: mpsc::Receiver<TcpStream>, drain: Duration) {
+pub async fn serve(
+    door: Arc<Door>,
+    mut connections: mpsc::Receiver<TcpStream>,
+    series_cache_bytes: usize,
+    drain: Duration,
+) {
     let turns = Arc::new(Semaphore::new(door.connections_max));
-    let port = Arc::new(Port { door: Arc::clone(&door), grpc: grpc::routes(), http: http::routes(), turns });
+    let port =
+        Arc::new(Port { door: Arc::clone(&door), grpc: grpc::routes(), http: http::routes(series_cache_bytes), turns });
     let expiry = tokio::spawn(producers::expire(Arc::clone(&door)));
     let (mut tasks, mut open, mut waiting) = (JoinSet::new(), Connections::default(), None);
     loop {

@@ -111,7 +111,9 @@ async fn open(
         sql_type: sql_type.clone(),
         not_null: false,
         default: None,
-        modifier: None, missing: None };
+        modifier: None,
+        missing: None,
+    };
     let columns = reader.footer().columns().iter().take(COLUMNS_MAX).map(column).collect();
     Ok((reader, columns))
 }

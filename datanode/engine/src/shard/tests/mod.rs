@@ -43,7 +43,15 @@ const OTHER: ChunkId = ChunkId(8);
 const NOTHING: [i64; 0] = [];
 
 fn column(id: u16, name: &str, sql_type: SqlType) -> Column {
-    Column { id: ColumnId(id), name: name.to_owned(), sql_type, not_null: false, default: None, modifier: None, missing: None }
+    Column {
+        id: ColumnId(id),
+        name: name.to_owned(),
+        sql_type,
+        not_null: false,
+        default: None,
+        modifier: None,
+        missing: None,
+    }
 }
 
 fn schema() -> TableSchema {
