@@ -42,6 +42,13 @@ pub fn row_hashes(columns: &[Column], arrays: &[ArrayRef], rows: usize) -> Resul
     Ok(hashes)
 }
 
+/// The hash of each value. That of a NULL means nothing.
+pub fn value_hashes(values: &ArrayRef, seed: u64) -> Result<Vec<u128>, NoHash> {
+    let mut hashes = vec![0; values.len()];
+    each_value(values, seed, &mut |row, hash| hashes[row] = hash)?;
+    Ok(hashes)
+}
+
 /// Calls `add` with the hash of each value. Slots of NULLs are included; the caller skips them.
 fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> Result<(), NoHash> {
     let hash = |bytes: &[u8]| xxh3_128_with_seed(bytes, seed);

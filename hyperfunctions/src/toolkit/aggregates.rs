@@ -9,8 +9,7 @@ use datafusion::common::{Result, ScalarValue, internal_err, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
-use meridian_proto::ColumnId;
-use meridian_proto::row_hash::row_hashes;
+use meridian_proto::row_hash::value_hashes;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE};
 
 use super::candle::Candle;
@@ -298,8 +297,7 @@ fn counted(precision: u32, values: &ArrayRef) -> Result<Option<Summary>> {
         return Err(refusal(INVALID_PARAMETER_VALUE, "the size of a hyperloglog must be between 16 and 262144"));
     }
     let values = if values.data_type().is_string() { cast(values, &DataType::Utf8)? } else { Arc::clone(values) };
-    let hashes = row_hashes([(ColumnId(1), &values)], values.len())
-        .map_err(|error| refusal(FEATURE_NOT_SUPPORTED, error.to_string()))?;
+    let hashes = value_hashes(&values, 1).map_err(|error| refusal(FEATURE_NOT_SUPPORTED, error.to_string()))?;
     let mut distinct = Distinct { precision, registers: Vec::new() };
     (0..values.len()).filter(|row| values.is_valid(*row)).for_each(|row| distinct.add(hashes[row] as u64));
     Ok((!distinct.registers.is_empty()).then_some(Summary::Distinct(distinct)))
