@@ -32,9 +32,15 @@ fn check(seeds: &Seeds) {
         use Activity::*;
         let ends =
             [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot, UnseenTwin, SparedTwin, KeyFound, KeyChanged];
-        for activity in
-            ends.into_iter().chain([Compression, AddedColumn, DroppedColumn, Copy, PowerCut, FilteredRowGroup, ChangedIndexes])
-        {
+        for activity in ends.into_iter().chain([
+            Compression,
+            AddedColumn,
+            DroppedColumn,
+            Copy,
+            PowerCut,
+            FilteredRowGroup,
+            ChangedIndexes,
+        ]) {
             assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
         }
     }

@@ -5,6 +5,7 @@ use arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use arrow::compute::concat_batches;
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::RAISE_EXCEPTION;
@@ -52,6 +53,35 @@ impl WriteExecutor<'_> {
                 Err(_) => {}
             }
             written
+        })
+    }
+
+    /// The fast path: commits the only batch of a COPY in one round, if all rows are good and all keys free (R46).
+    /// Otherwise it writes nothing, and returns false. `table` is the definition that the rows were made for.
+    pub fn commit_new_points<'a>(
+        &'a mut self,
+        table: &'a Table,
+        rows: &'a RecordBatch,
+        convert: Conversion<'a>,
+    ) -> BoxFuture<'a, Result<bool, SqlError>> {
+        Box::pin(async move {
+            let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
+            let (writer, count) = (&mut copy.writer, rows.num_rows());
+            let is_current = writer.table.id == table.id && writer.table.schema.version == table.schema.version;
+            if !is_current || self.is_firing() || !self.may_check_in_write(writer) {
+                return Ok(false);
+            }
+            let Ok(whole) = convert(rows).and_then(|columns| copy.maker.complete(&columns, count)) else {
+                return Ok(false);
+            };
+            let own = self.session.gateway.begin(self.session.pid);
+            if !Box::pin(own.insert_unique(&writer.table, whole, writer.snapshot.stamp())).await? {
+                return Ok(false);
+            }
+            writer.rows = count as u64;
+            self.session.gateway.activity.usage.note_rows(&writer.table, writer.rows, 0, 0);
+            self.session.copy = Some(copy);
+            Ok(true)
         })
     }
 

@@ -154,7 +154,7 @@ impl WriteExecutor<'_> {
 
     /// Whether the first batch can be written on the guess that its keys are free (R46). A wrong guess aborts the
     /// transaction, which therefore must have done nothing else. RETURNING needs the outcome of ON CONFLICT earlier.
-    fn may_check_in_write(&self, writer: &TableWriter) -> bool {
+    pub(super) fn may_check_in_write(&self, writer: &TableWriter) -> bool {
         self.session.transaction.is_none()
             && writer.own.is_none()
             && writer.merging.is_none()

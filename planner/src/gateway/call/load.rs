@@ -10,6 +10,7 @@ use meridian_planner_session::session::{Rejected, is_about_row};
 use meridian_planner_session::stream::cancellable;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_NAME, INVALID_PARAMETER_VALUE};
 
 use super::Call;
@@ -49,6 +50,27 @@ impl Call {
         identity_count: usize,
     ) -> Result<Vec<Rejected>, SqlError> {
         self.load_halving(table, rows, Some(identity_count)).await
+    }
+
+    /// Commits points as a transaction of their own. Returns false, with nothing written, if they need
+    /// [`Self::load_points`]: to merge a known point, or to report an error.
+    pub async fn load_new_points(&mut self, name: &Name, table: &Table, rows: &RecordBatch) -> Result<bool, SqlError> {
+        if rows.num_rows() > PIECE_ROWS || table.constraints.iter().all(|constraint| constraint.key().is_none()) {
+            return Ok(false);
+        }
+        let committed = async {
+            let (target, format) = (self.start_load(name, rows.schema_ref()).await?, self.session.format());
+            let convert = |rows: &RecordBatch| target.import_points(rows, &format);
+            self.session.dml().commit_new_points(table, rows, &convert).await
+        };
+        match committed.await {
+            Ok(true) => self.finish_load().await.map(|_| true),
+            Err(error) if !is_about_row(&error) && !error.sqlstate.starts_with("42") => Err(error),
+            Ok(false) | Err(_) => {
+                self.session.on_error().await;
+                Ok(false)
+            }
+        }
     }
 
     /// Locks the keys of points before they are loaded in several parts. `keys` has the columns of a key.

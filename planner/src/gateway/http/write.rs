@@ -54,6 +54,13 @@ pub async fn write(call: &mut Call, wishes: Wishes, points: Points) -> Result<()
 async fn attempt(call: &mut Call, bucket: &Bucket, points: &Points, accepts_partial: bool) -> Result<(), SqlError> {
     let mut skipped = points.skipped.clone();
     let tables = prepare_tables(call, bucket, points, &mut skipped).await?;
+    if skipped.count == 0
+        && let [Prepared { name, table: Some(table), groups }] = tables.as_slice()
+        && let [group] = groups.as_slice()
+        && call.load_new_points(name, table, &group.rows).await?
+    {
+        return Ok(());
+    }
     call.session.begin_implicit().await;
     for prepared in &tables {
         let inserted = insert(call, prepared, &mut skipped).await;

@@ -63,3 +63,19 @@ async fn the_longest_idle_connection_makes_room() {
     assert_eq!(timeout(PATIENCE, senders[1].0.read_line(&mut String::new())).await.unwrap().unwrap(), 0);
     assert_eq!(node.connect().await.one("SELECT count(*) FROM m").await, "8");
 }
+
+#[tokio::test]
+async fn known_series_follow_ddl_and_one_repeated_point_doubles_no_other() {
+    let node = Node::start();
+    let (mut sender, sql) = (Sender::connect(&node).await, node.connect().await);
+    let lines = |time: u8| -> String { (0..40).map(|host| format!("m,host=h{host} v=1i {time}000\n")).collect() };
+    sender.write(&lines(1)).await;
+    sql.run("ALTER TABLE m ADD unit text NOT NULL DEFAULT 'W'").await;
+    sender.write(&format!("{}m,host=h0 v=5i 1000", lines(2))).await;
+    sender.write(&format!("{}m,host=h0 v=7i 3000", lines(3))).await;
+    assert_eq!(sql.one("SELECT count(unit), sum(v), count(DISTINCT _series) FROM m").await, "120|130|40");
+
+    sql.run("DROP TABLE m; CREATE TABLE m (v numeric, host text PRIMARY KEY, time timestamptz)").await;
+    sender.write(&lines(1)).await;
+    assert_eq!(sql.one("SELECT sum(v), max(host) FROM m").await, "40|h9");
+}
