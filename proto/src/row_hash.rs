@@ -1,8 +1,8 @@
 //! Identifies rows by their values. A change names a row by a 128-bit hash of all its columns. Positions would not do:
 //! they differ between copies, and change when files are rewritten.
 //!
-//! The hash of a row is the sum of its columns' hashes (XXH3-128, seeded with the column's id). NULL adds nothing, and the
-//! hash of each column's missing value is subtracted. So a row keeps its hash when a column is added.
+//! The hash of a row is the sum of its columns' hashes (XXH3-128, seeded with the column's id). NULL adds nothing, and
+//! the hash of each column's missing value is subtracted. So a row keeps its hash when a column is added.
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, make_array};
 use arrow::compute::cast;
