@@ -103,6 +103,7 @@ fn create_hypertable(catalog: &mut Catalog) -> Result<TableId, Error> {
         not_null: true,
         default: None,
         modifier: None,
+        missing: None,
     };
     let columns = vec![column("time"), column("host")];
     apply(

@@ -113,6 +113,7 @@ mod tests {
             not_null: id == 3,
             default: None,
             modifier: None,
+            missing: None,
         };
         let columns = vec![
             column(2, "host", SqlType::Text),

@@ -227,6 +227,7 @@ fn create_table(name: &str) -> Command {
         not_null: true,
         default: None,
         modifier: None,
+        missing: None,
     };
     Command::CreateTable(CreateTable {
         namespace: "public".into(),

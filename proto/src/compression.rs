@@ -178,6 +178,7 @@ mod tests {
             not_null: false,
             default: None,
             modifier: None,
+            missing: None,
         };
         let columns = vec![
             column(1, "time", SqlType::Timestamptz),

@@ -168,6 +168,7 @@ mod tests {
             not_null: false,
             default: None,
             modifier: None,
+            missing: None,
         };
         Table {
             database: meridian_proto::DatabaseId::MAIN,

@@ -206,6 +206,7 @@ fn schema() -> TableSchema {
         not_null: number == 1,
         default: None,
         modifier: None,
+        missing: None,
     };
     TableSchema { version: SchemaVersion(1), columns: (1..).zip(types).map(column).collect() }
 }

@@ -171,6 +171,7 @@ mod tests {
             not_null: false,
             default: None,
             modifier: None,
+            missing: None,
         };
         let columns = [column];
         let mut facts = Facts::new(vec![Fact::Rows, Fact::Count(0), Fact::Min(0), Fact::Max(0)]);

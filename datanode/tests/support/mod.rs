@@ -157,6 +157,7 @@ impl Lab {
             not_null,
             default: None,
             modifier: None,
+            missing: None,
         };
         let columns = vec![
             column("time", SqlType::Timestamptz, true),

@@ -94,6 +94,7 @@ pub fn schema() -> TableSchema {
         not_null: id == 1,
         default: None,
         modifier: None,
+        missing: None,
     };
     let columns = vec![
         column(1, "time", SqlType::Timestamptz),

@@ -488,6 +488,7 @@ mod tests {
             not_null: true,
             default: None,
             modifier: None,
+            missing: None,
         };
         let hypertable = CreateHypertable {
             namespace: "public".into(),

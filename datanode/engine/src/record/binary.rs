@@ -315,6 +315,7 @@ mod tests {
             not_null: true,
             default: Some("now()".to_owned()),
             modifier: None,
+            missing: None,
         }];
         let schema = TableSchema { version: SchemaVersion(2), columns };
         let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };

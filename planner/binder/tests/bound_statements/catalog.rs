@@ -26,6 +26,7 @@ impl MemoryCatalog {
                 not_null: false,
                 default: default.map(str::to_owned),
                 modifier: None,
+                missing: None,
             }
         };
         let tables = (1..).zip(tables).map(|(id, (namespace, name, columns))| Table {

@@ -398,6 +398,7 @@ fn a_plan_holds_as_long_as_its_tables_stay() {
         not_null: false,
         default: None,
         modifier: None,
+        missing: None,
     });
     bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![]);
     let fingerprint = Fingerprint::of(sql).unwrap();

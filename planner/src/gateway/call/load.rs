@@ -1,7 +1,7 @@
 //! Inserts Arrow rows by way of COPY, so that privileges, defaults and constraints are those of SQL.
 
-use arrow::array::{ArrayRef, RecordBatch};
-use arrow::datatypes::{Field, Schema};
+use arrow::array::{ArrayRef, AsArray, RecordBatch};
+use arrow::datatypes::{ArrowNativeType, Field, Schema};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
@@ -10,6 +10,7 @@ use meridian_planner_session::session::{Rejected, is_about_row};
 use meridian_planner_session::stream::cancellable;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_NAME, INVALID_PARAMETER_VALUE};
 
 use super::Call;
@@ -41,7 +42,7 @@ impl Call {
     }
 
     /// Like [`Self::load_skipping`], but a row with a known key is merged into the known row, and the skipped rows have
-    /// no order. The first `identity_count` columns tell points apart.
+    /// no order. The first `identity_count` columns tell points apart. Fields of type jsonb must have its normal form.
     pub async fn load_points(
         &mut self,
         table: &Name,
@@ -49,6 +50,27 @@ impl Call {
         identity_count: usize,
     ) -> Result<Vec<Rejected>, SqlError> {
         self.load_halving(table, rows, Some(identity_count)).await
+    }
+
+    /// Commits points as a transaction of their own. Returns false, with nothing written, if they need
+    /// [`Self::load_points`]: to merge a known point, or to report an error.
+    pub async fn load_new_points(&mut self, name: &Name, table: &Table, rows: &RecordBatch) -> Result<bool, SqlError> {
+        if rows.num_rows() > PIECE_ROWS || table.constraints.iter().all(|constraint| constraint.key().is_none()) {
+            return Ok(false);
+        }
+        let committed = async {
+            let (target, format) = (self.start_load(name, rows.schema_ref()).await?, self.session.format());
+            let convert = |rows: &RecordBatch| target.import_points(rows, &format);
+            self.session.dml().commit_new_points(table, rows, &convert).await
+        };
+        match committed.await {
+            Ok(true) => self.finish_load().await.map(|_| true),
+            Err(error) if !is_about_row(&error) && !error.sqlstate.starts_with("42") => Err(error),
+            Ok(false) | Err(_) => {
+                self.session.on_error().await;
+                Ok(false)
+            }
+        }
     }
 
     /// Locks the keys of points before they are loaded in several parts. `keys` has the columns of a key.
@@ -110,7 +132,7 @@ impl Call {
         identity_count: usize,
     ) -> Result<Vec<Rejected>, SqlError> {
         let format = self.session.format();
-        let convert = |rows: &RecordBatch| target.import(rows, &format);
+        let convert = |rows: &RecordBatch| target.import_points(rows, &format);
         cancellable(&self.cancel, self.session.dml().copy_points(rows, identity_count, &convert)).await
     }
 
@@ -153,6 +175,23 @@ impl Target {
     fn import(&self, rows: &RecordBatch, format: &Format) -> Result<Vec<ArrayRef>, SqlError> {
         self.0.iter().zip(rows.columns()).map(|((name, wanted), array)| import(name, array, wanted, format)).collect()
     }
+
+    /// Like [`Self::import`], without parsing the jsonb that a protocol front end has written.
+    fn import_points(&self, rows: &RecordBatch, format: &Format) -> Result<Vec<ArrayRef>, SqlError> {
+        let columns = self.0.iter().zip(rows.schema_ref().fields()).zip(rows.columns());
+        let imported = columns.map(|(((name, wanted), field), array)| {
+            let is_normal = *wanted == SqlType::Jsonb && SqlType::of_field(field) == Some(SqlType::Jsonb);
+            if is_normal && !may_have_zero(array) { Ok(array.clone()) } else { import(name, array, wanted, format) }
+        });
+        imported.collect()
+    }
+}
+
+/// Whether JSON values may have an escaped zero byte, which jsonb rejects.
+fn may_have_zero(array: &ArrayRef) -> bool {
+    let json = array.as_string::<i32>();
+    let bytes = &json.values()[json.offsets()[0].as_usize()..json.offsets()[array.len()].as_usize()];
+    memchr::memmem::find(bytes, br"\u0000").is_some()
 }
 
 /// The columns of a CREATE TABLE for such rows.

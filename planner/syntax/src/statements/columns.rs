@@ -112,6 +112,7 @@ pub(crate) fn new_column(definition: &ast::ColumnDef) -> Result<NewColumn, SqlEr
             not_null: false,
             default: None,
             modifier: modifier(data_type)?,
+            missing: None,
         },
         constraints: Vec::new(),
         sequence,
