@@ -128,12 +128,18 @@ impl Coordinator {
     /// The request for a commit. Every stage must have been acknowledged or refused.
     #[must_use]
     pub fn end(&self) -> End {
+        self.end_with(0)
+    }
+
+    /// The request for a commit that travels with the last `unsent` write batches (R47).
+    #[must_use]
+    pub fn end_with(&self, unsent: usize) -> End {
         match (self.one_phase, self.holder) {
             (Some(commit), _) => End::Committed(commit),
             (None, None) => End::Nothing,
             (None, Some(holder)) => {
                 // R4: a commit timestamp before the last stage's max_read could lie below a snapshot already served.
-                assert_eq!(self.unacknowledged, 0, "deciding before the last stage is acknowledged");
+                assert_eq!(self.unacknowledged, unsent, "deciding before the last stage is acknowledged");
                 let mut decide = self.decide(holder);
                 // A chunk that refused all its pieces has no stage, and cannot log a commit.
                 decide.participants.retain(|chunk| *chunk == holder || self.has_stage(*chunk));

@@ -109,11 +109,18 @@ impl DeletionList {
         then.filter(|deletion| deletion.transaction == transaction).cloned().collect()
     }
 
-    /// R20: whether another transaction has deleted one of the rows since the snapshot, or is about to.
+    /// R20: whether another transaction has deleted one of the rows since the snapshot, or is about to. `is_seen`
+    /// tells the transactions that have committed up to the snapshot, although the list has them as undecided.
     #[must_use]
-    pub fn conflicts(&self, transaction: TransactionId, snapshot: Ts, rows: &DeletedRows) -> bool {
+    pub fn conflicts(
+        &self,
+        transaction: TransactionId,
+        snapshot: Ts,
+        rows: &DeletedRows,
+        is_seen: impl Fn(TransactionId) -> bool,
+    ) -> bool {
         let entries = self.0.borrow();
-        let others = entries.undecided.iter().filter(|(other, _)| **other != transaction);
+        let others = entries.undecided.iter().filter(|(other, _)| **other != transaction && !is_seen(**other));
         let undecided = others.flat_map(|(_, listed)| listed).map(|(_, deletion)| deletion);
         let later = entries.by_commit.range((snapshot, Lsn(u64::MAX))..).map(|(_, deletion)| deletion);
         undecided.chain(later).any(|deletion| deletion.conflicts(transaction, snapshot, rows))

@@ -16,22 +16,26 @@ mod role;
 mod peers;
 mod state;
 
+mod intents;
 mod replication;
 mod transactions;
 
 mod tier;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_proto::replicas::{LogPosition, Proposal, ReplicaSet};
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Refusal, SchemaVersion, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Refusal, SchemaVersion, TransactionId, Ts};
 
+use self::intents::IntentBounds;
 use self::log::Log;
 use self::peers::{Peer, Peers};
 use self::planted::{Bug, is_planted};
 use self::role::Event;
 use crate::record::{Body, Local, LogRecord, SpecBody};
 
+pub use self::intents::ForeignIntents;
 pub use self::invalidations::{Invalidation, Invalidations};
 pub use self::messages::{Append, Effect, Message, Outgoing, Progress};
 pub use self::peers::ReplicaLimits;
@@ -54,6 +58,8 @@ pub struct Replica {
     described: (Lsn, SchemaVersion),
     /// Greatest snapshot that was read here. It is not logged: a new primary asks the oracle for a value (R3).
     max_read: Ts,
+    /// Bounds on the commit timestamps of write intents, as learned in this epoch.
+    intents: BTreeMap<TransactionId, IntentBounds>,
     /// Whether the chunk is being dropped, so that nothing is written or committed any more (R14).
     is_retired: bool,
     /// Whether a backup has acknowledged records that this log lacks. Such a replica never leads again.
@@ -78,6 +84,7 @@ impl Replica {
             state,
             peers: Peers::default(),
             max_read: Ts(0),
+            intents: BTreeMap::new(),
             is_retired: false,
             is_outdated: false,
             gap: None,
@@ -154,6 +161,7 @@ impl Replica {
             self.refuse_waiting("too few replicas are in sync");
         }
         self.set = set.clone();
+        self.intents.clear();
         self.peers = Peers::default();
         self.change_role(event);
         if event == Event::Appointed {
@@ -204,6 +212,7 @@ impl Replica {
         let durable = self.log.durable();
         let were_private = self.log.after(durable).all(|record| record.acknowledged == record.lsn);
         self.log.abandon_writes();
+        self.intents.clear();
         if !self.role.leads() {
             return;
         }
@@ -233,6 +242,9 @@ impl Replica {
     pub fn acknowledge(&mut self) -> Option<LogRecord> {
         let record = self.log.acknowledge()?;
         self.state.apply(&record);
+        if let Some((transaction, _)) = record.body.outcome() {
+            self.intents.remove(&transaction);
+        }
         self.log.trim(self.peers.unneeded(), self.limits.retained_bytes_max);
         if self.role == Role::TakingOffice && record.lsn == self.peers.first {
             self.change_role(Event::EpochAcknowledged);

@@ -6,6 +6,7 @@
 
 mod budget;
 mod due;
+mod footprints;
 mod hits;
 mod lifecycle;
 mod pending;
@@ -29,6 +30,8 @@ mod outbox;
 mod drive;
 mod residence;
 mod write;
+
+mod intents;
 
 mod verify;
 
@@ -95,6 +98,8 @@ pub use self::capture::{Capture, ChunkForm, ImageFacts, SegmentBytes};
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};
 pub use self::copy::{ChunkCopy, CopyPart};
 pub use self::ends::OpenStage;
+pub use self::footprints::PointFilter;
+pub use self::intents::PendingAnswer;
 pub use self::options::{ChunkSpec, RecoveryReport, ShardOptions, ShardStatus, Written};
 pub use self::pick::CompactionLimits;
 pub use self::restore::{Image, ImagePart};
@@ -221,7 +226,7 @@ impl<D: Disk> Shard<D> {
 
     /// Logs the holder's decision at a participant; durable when it returns.
     pub async fn resolve(&self, resolve: Resolve) -> Result<(), Refusal> {
-        self.inner().step(resolve.chunk, |state| state.replica.resolve(&resolve)).await
+        self.start_resolve(resolve, false)?.await
     }
 
     /// Discards what the transaction has staged in the chunk from command `from` on.

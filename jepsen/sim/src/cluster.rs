@@ -11,6 +11,7 @@ mod meta;
 
 mod node;
 mod service;
+mod shared_sync;
 mod maintenance;
 
 mod gateway;

@@ -10,10 +10,12 @@ use jepsen_sim::seeds::{Seeds, again, planted};
 const SEEDS_MOST: u64 = 1000;
 const PLANT_SEEDS: u64 = 2000;
 /// Events that must happen in every fifth run on average, or the runs prove too little.
-const EVENTS: [&str; 17] = [
+const EVENTS: [&str; 20] = [
     "abandoned stages",
     "aborts",
     "commits",
+    "commits of several chunks in one sync",
+    "commits with the holder's writes",
     "conflicts",
     "copies",
     "crashes",
@@ -27,6 +29,7 @@ const EVENTS: [&str; 17] = [
     "promotions",
     "proofs",
     "reads",
+    "reads of deferred outcomes",
     "shrinks",
 ];
 

@@ -47,6 +47,10 @@ pub enum Bug {
     UploadsCollected,
     /// R40: the objects that a purge has replaced on the primary alone count as garbage.
     PurgedObjectsCollected,
+    /// R47: a commit record relies on the order of the WAL although a chunk has other replicas.
+    WalOrderAmongReplicas,
+    /// R48: a write intent counts as above the snapshots that were read after it, too.
+    IntentFloorRises,
 }
 
 /// Plants a bug in all replicas of this thread.

@@ -4,6 +4,7 @@
 use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, Refusal, TransactionId, Ts};
 
 use super::Replica;
+use super::intents::IntentBounds;
 use super::planted::{Bug, is_planted};
 use super::requests::{Answer, Decide, Decision, Question, Resolve, Step, Undo, Write, WriteAnswer, WriteMode};
 use super::state::{ANY_TIME, deletion_of};
@@ -59,7 +60,10 @@ impl Replica {
         }
         let standing = match write.mode {
             WriteMode::OnePhase => Standing::Committed(self.commit_above(write.snapshot)),
-            WriteMode::Stage { holder } => Standing::Staged { holder },
+            WriteMode::Stage { holder } => {
+                self.intents.entry(write.transaction).or_insert(IntentBounds { floor: self.max_read, commit: None });
+                Standing::Staged { holder }
+            }
         };
         let answer = WriteAnswer { commit: standing.commit(), row_count: added.count };
         let Write { transaction, piece, command, snapshot, schema_version, .. } = *write;
@@ -95,7 +99,8 @@ impl Replica {
         let conflicts = |deletion: &Deletion| deletion.conflicts(transaction, snapshot, rows);
         let pending = self.log.pending().filter(|_| !is_planted(Bug::ConflictCheckedEarly));
         let mut pending = pending.filter_map(rows_of).filter_map(|(_, rows)| deletion_of(rows));
-        if self.state.deletions.conflicts(transaction, snapshot, rows) || pending.any(|new| conflicts(&new)) {
+        let is_seen = |id| self.bounds(id).commit.is_some_and(|commit| commit <= snapshot);
+        if self.state.deletions.conflicts(transaction, snapshot, rows, is_seen) || pending.any(|new| conflicts(&new)) {
             return Err(Refusal::Conflict("a row was changed by a concurrent statement".to_owned()));
         }
         Ok(())
@@ -142,8 +147,8 @@ impl Replica {
         Ok(self.step(self.appended(), ()))
     }
 
-    /// Logs the holder's decision at a participant.
-    pub fn resolve(&mut self, resolve: &Resolve) -> Result<Step<()>, Refusal> {
+    /// Logs a decision at a participant. The commit record may be pending, if it precedes this one in the WAL (R47).
+    pub fn log_outcome(&mut self, resolve: &Resolve) -> Result<Step<()>, Refusal> {
         self.check(resolve.epoch)?;
         let Resolve { transaction, commit, .. } = *resolve;
         let refused = |reason| Err(Refusal::Protocol(format!("transaction {transaction} {reason}")));
@@ -268,6 +273,12 @@ impl Replica {
         let staged = || Some((Lsn(0), self.state.stages.get(&id)?.pieces.get(&number)?.row_count));
         let ended = || Some((Lsn(0), self.state.ended.get(&id)?.pieces.iter().find(|piece| piece.0 == number)?.1));
         pending.map(|(lsn, rows)| (lsn, rows.added.count)).or_else(staged).or_else(ended)
+    }
+
+    /// Number of the transaction's write batches in the log.
+    #[must_use]
+    pub fn batch_count(&self, id: TransactionId) -> usize {
+        self.row_counts(id).count()
     }
 
     /// The greatest number among the pieces of a stage.

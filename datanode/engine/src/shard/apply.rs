@@ -26,6 +26,9 @@ impl<D: Disk> ChunkState<D> {
             self.apply(&record).map_err(|error| error.to_string())?;
             self.pins.note_acknowledged(record.lsn);
             self.pending.answer(record.lsn);
+            if let Some((transaction, _)) = record.body.outcome() {
+                self.footprints.forget(transaction);
+            }
             if let Body::Rows(rows) = &record.body {
                 row_count += rows.added.count;
             }

@@ -16,6 +16,7 @@ use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId, TableId};
 
 use super::due::Due;
+use super::footprints::Footprints;
 use super::hidden::ChunkDeletions;
 use super::lifecycle::{ChunkLife, Removal};
 use super::live_segment::{Leftovers, LiveSegment};
@@ -67,6 +68,7 @@ pub enum Health {
 pub struct ChunkState<D: Disk> {
     pub replica: Replica,
     pub pending: Pending,
+    pub footprints: Footprints,
     pub pins: LogPins,
     pub table: TableId,
     pub sort: SortKey,
@@ -187,6 +189,7 @@ impl<D: Disk> ChunkState<D> {
         Self {
             replica: Replica::new(chunk, options.node, options.replication, Epoch(0), ReplicaState::default()),
             pending: Pending::default(),
+            footprints: Footprints::default(),
             pins: LogPins::default(),
             table: spec.table,
             sort: spec.sort.clone(),

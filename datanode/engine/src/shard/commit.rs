@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use meridian_proto::durations::Durations;
 use meridian_proto::{Lsn, Refusal};
@@ -16,16 +16,22 @@ use super::pending::Waiter;
 use super::space::read_only;
 use crate::disk::{Disk, DiskError};
 use crate::error::EngineError;
-use crate::pace::Signal;
+use crate::pace::{Signal, executor, wait_at_most};
 use crate::record::LogRecord;
 
 /// Size of one batch, about. A batch of 8 MiB takes 5-8 ms to write, and the next one waits for it.
 const BATCH_BYTES_MAX: usize = 8 << 20;
+/// Longest wait of an outcome for another record's sync. A client that loads batch after batch is back by then.
+const DEFERRAL_MAX: Duration = Duration::from_millis(50);
 
 /// Records on their way into the log.
 pub struct CommitQueue<D: Disk> {
     records: RefCell<VecDeque<(LogRecord, Author<D>)>>,
     pub filled: Signal,
+    /// Set while a request runs whose records and messages no client waits for.
+    pub is_deferring: Cell<bool>,
+    /// Time of the next sync, while the queue has only deferred records.
+    deferred_until: Cell<Option<Instant>>,
     /// Whether the log ends with a mark.
     pub is_marked: Cell<bool>,
     pub mark_wanted: Cell<bool>,
@@ -47,6 +53,8 @@ impl<D: Disk> Default for CommitQueue<D> {
         Self {
             records: RefCell::default(),
             filled: Signal::default(),
+            is_deferring: Cell::new(false),
+            deferred_until: Cell::new(None),
             is_marked: Cell::new(false),
             mark_wanted: Cell::new(false),
             ready_wanted: Signal::default(),
@@ -55,9 +63,28 @@ impl<D: Disk> Default for CommitQueue<D> {
     }
 }
 
+impl<D: Disk> CommitQueue<D> {
+    /// Has the deferred records synced now, since a caller may be waiting for them.
+    pub fn hurry(&self) {
+        if !self.is_deferring.get() && self.deferred_until.take().is_some() {
+            self.filled.raise();
+        }
+    }
+
+    fn deferral_left(&self) -> Option<Duration> {
+        self.deferred_until.get()?.checked_duration_since(executor::now()).filter(|left| !left.is_zero())
+    }
+}
+
 impl<D: Disk> Inner<D> {
     pub fn enqueue(&self, record: LogRecord, author: Author<D>) {
-        self.commits.records.borrow_mut().push_back((record, author));
+        let mut records = self.commits.records.borrow_mut();
+        if !self.commits.is_deferring.get() {
+            self.commits.deferred_until.set(None);
+        } else if records.is_empty() {
+            self.commits.deferred_until.set(Some(executor::now() + DEFERRAL_MAX));
+        }
+        records.push_back((record, author));
         self.commits.filled.raise();
     }
 
@@ -70,6 +97,11 @@ impl<D: Disk> Inner<D> {
     async fn commit_until_closed(&self) -> Result<(), EngineError> {
         while self.life.failure().is_none() {
             let filled = self.commits.filled.next();
+            if let Some(left) = self.commits.deferral_left().filter(|_| self.life.is_running()) {
+                wait_at_most(filled, left).await;
+                continue;
+            }
+            self.outbox.hurry();
             let (records, authors) = self.take_batch();
             if !records.is_empty() {
                 self.commit(&records, authors).await?;

@@ -38,6 +38,9 @@ impl<D: Disk> Inner<D> {
             let step = step(state);
             // A new epoch may refuse earlier callers. This caller must not be among them.
             self.carry_out(chunk, state);
+            if matches!(step, Ok(Step::Wait { .. })) {
+                self.commits.hurry();
+            }
             Ok(state.pending.start(step?))
         })
     }
@@ -79,7 +82,12 @@ impl<D: Disk> Inner<D> {
                     }
                     self.enqueue(record, Author::Replica(Rc::clone(chunk)));
                 }
-                Effect::Refuse { after, refusal } => state.pending.refuse_after(after, &refusal),
+                Effect::Refuse { after, refusal } => {
+                    // The refused records may be cut, and others take their place.
+                    state.footprints.clear();
+                    state.pending.refuse_after(after, &refusal);
+                }
+                Effect::Send(outgoing) if self.commits.is_deferring.get() => self.outbox.defer(chunk.id, outgoing),
                 Effect::Send(outgoing) => self.outbox.push(chunk.id, outgoing),
             }
         }

@@ -62,6 +62,8 @@ impl<D: Disk> Shard<D> {
     #[must_use]
     pub fn open_stages(&self) -> Vec<OpenStage> {
         let inner = self.inner();
+        // The caller may wait for these transactions to end.
+        inner.commits.hurry();
         let mut found = Vec::new();
         inner.stages.chunks.borrow_mut().retain(|id| {
             let Ok(chunk) = inner.chunk(*id) else { return false };

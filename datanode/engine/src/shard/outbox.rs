@@ -38,9 +38,20 @@ impl Outbox {
     }
 
     pub fn push(&self, chunk: ChunkId, outgoing: Outgoing) {
+        self.defer(chunk, outgoing);
+        self.hurry();
+    }
+
+    /// Adds an entry that leaves with the next one, so that its receiver syncs both at once.
+    pub fn defer(&self, chunk: ChunkId, outgoing: Outgoing) {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.len() < OUTGOING_MAX {
             waiting.push((chunk, outgoing));
+        }
+    }
+
+    pub fn hurry(&self) {
+        if !self.waiting.borrow().is_empty() {
             self.filled.raise();
         }
     }

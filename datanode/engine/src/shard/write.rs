@@ -41,10 +41,16 @@ impl<D: Disk> Shard<D> {
 
     /// The first half of [`Self::write`], which waits for no disk.
     pub async fn append(&self, write: Write) -> Result<AppendedWrite<D>, Refusal> {
+        self.wait_for_room(&write).await?;
+        self.append_now(&write, &[])
+    }
+
+    /// Returns when the shard has memory and disk space for the write.
+    pub async fn wait_for_room(&self, write: &Write) -> Result<(), Refusal> {
         let inner = self.inner();
         inner.check_alive()?;
         let chunk = inner.chunk(write.chunk)?;
-        let is_new = chunk.state.borrow().replica.known(&write)?.is_none();
+        let is_new = chunk.state.borrow().replica.known(write)?.is_none();
         if is_new {
             if write.rows.len() > WRITE_BYTES_MAX {
                 let message = format!("a row of {} bytes is too long, {WRITE_BYTES_MAX} are allowed", write.rows.len());
@@ -56,7 +62,13 @@ impl<D: Disk> Shard<D> {
             write.deleted.as_deref().map_or(Ok(()), |deleted| inner.check_room_for(deleted))?;
             inner.wait_for_memory(write.transaction, write.rows.len()).await?;
         }
-        let started = inner.start(&chunk, |state| state.write(&write))?;
+        Ok(())
+    }
+
+    /// Appends a write after [`Self::wait_for_room`]. In `kept_columns` each deleted row equals an added one.
+    pub fn append_now(&self, write: &Write, kept_columns: &[u32]) -> Result<AppendedWrite<D>, Refusal> {
+        let chunk = self.inner().chunk(write.chunk)?;
+        let started = self.inner().start(&chunk, |state| state.write(write, kept_columns))?;
         Ok(AppendedWrite { chunk, started })
     }
 }
@@ -77,7 +89,7 @@ impl<D: Disk> AppendedWrite<D> {
 }
 
 impl<D: Disk> ChunkState<D> {
-    fn write(&mut self, write: &Write) -> Result<Step<WriteAnswer>, Refusal> {
+    fn write(&mut self, write: &Write, kept_columns: &[u32]) -> Result<Step<WriteAnswer>, Refusal> {
         // While the write waited for memory, its original or a new schema may have arrived.
         if let Some(step) = self.replica.known(write)? {
             return Ok(step);
@@ -89,6 +101,7 @@ impl<D: Disk> ChunkState<D> {
         let added = AddedRows::encode(&batch, &write.rows, self.time_range(&batch));
         let step = self.replica.write(write, added)?;
         let bytes = memtable::memory_bytes(write.rows.len(), batch.num_columns());
+        self.footprints.note(write, &batch, kept_columns);
         self.pending.hold_rows(self.replica.appended(), Some(batch), bytes);
         Ok(step)
     }

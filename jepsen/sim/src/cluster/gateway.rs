@@ -119,16 +119,30 @@ impl Gateway {
             return Ok(self.note_read(at, chunk, self.member.ask_node(*backup, read).await?));
         }
         let read = async move |node: Rc<Node>, route| {
-            let (view, lsn) = node.begin_read(route, snapshot).await?;
+            let (view, lsn) = node.begin_read(route, snapshot, None).await?;
             node.scan(chunk, &view, lsn)
         };
         Ok(self.note_read(at, chunk, self.insist(chunk, read).await?))
     }
 
+    /// Reads the rows of one key, past the writes of other keys (R48).
+    pub async fn read_key(&self, at: &Snapshot, chunk: ChunkId, key: u8) -> Result<Vec<Row>, Refusal> {
+        let snapshot = at.timestamp;
+        let read = async move |node: Rc<Node>, route| {
+            let (view, lsn) = node.begin_read(route, snapshot, Some(key)).await?;
+            node.scan(chunk, &view, lsn)
+        };
+        let mut rows = self.insist(chunk, read).await?;
+        rows.retain(|row| row.key == key);
+        self.cluster().history.borrow_mut().reads.push((chunk, snapshot, Some(key), rows.clone()));
+        Ok(rows)
+    }
+
     /// Checks the rows of any replica, once that has the primary's log. No statement reads like this.
     pub(super) async fn inspect(&self, at: &Snapshot, chunk: ChunkId, replica: NodeId) -> Result<Vec<Row>, Refusal> {
         let snapshot = at.timestamp;
-        let (view, lsn) = self.insist(chunk, async move |node, route| node.begin_read(route, snapshot).await).await?;
+        let (view, lsn) =
+            self.insist(chunk, async move |node, route| node.begin_read(route, snapshot, None).await).await?;
         let rows = self.member.ask_node(replica, async move |node| node.scan(chunk, &view, lsn)).await?;
         Ok(self.note_read(at, chunk, rows))
     }
@@ -168,7 +182,7 @@ impl Gateway {
 
     fn note_read(&self, at: &Snapshot, chunk: ChunkId, rows: Vec<Row>) -> Vec<Row> {
         (!rows.is_empty()).then(|| self.cluster().count("reads"));
-        self.cluster().history.borrow_mut().reads.push((chunk, at.timestamp, rows.clone()));
+        self.cluster().history.borrow_mut().reads.push((chunk, at.timestamp, None, rows.clone()));
         rows
     }
 }

@@ -19,7 +19,8 @@ pub struct History {
     pub summary: Summary,
     /// Changes that clients asked for.
     pub changes: Vec<Change>,
-    pub reads: Vec<(ChunkId, Ts, Vec<Row>)>,
+    /// Reads of a whole chunk or of one key, with their snapshots and results.
+    pub reads: Vec<(ChunkId, Ts, Option<u8>, Vec<Row>)>,
     /// Chunks whose rows were proven to keep the constraint, with the proof's snapshot.
     pub proofs: Vec<(ChunkId, Ts)>,
     /// Greatest commit timestamp that a client was told.
@@ -67,11 +68,12 @@ impl History {
     /// Checks all reads and proofs. Every transaction must have ended.
     pub fn check(&mut self) {
         let mut lives = BTreeMap::new();
-        for (chunk, snapshot, mut rows) in std::mem::take(&mut self.reads) {
+        for (chunk, snapshot, key, mut rows) in std::mem::take(&mut self.reads) {
             let all = lives.entry(chunk).or_insert_with(|| self.lives(chunk)).iter();
             let alive =
                 all.filter(|(_, (from, until))| *from <= snapshot && until.is_none_or(|until| until > snapshot));
-            let expected: Vec<Row> = alive.map(|(row, _)| *row).collect();
+            let expected: Vec<Row> =
+                alive.map(|(row, _)| *row).filter(|row| key.is_none_or(|key| row.key == key)).collect();
             rows.sort_unstable();
             let numbers = |rows: &[Row]| rows.iter().map(|row| row.number).collect::<Vec<_>>();
             assert!(

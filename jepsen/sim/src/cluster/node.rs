@@ -4,11 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::channel::oneshot;
 use meridian_engine::SortKey;
 use meridian_engine::locks::LockTable;
-use meridian_engine::pace::Signal;
+use meridian_engine::pace::{Signal, wait_at_most};
 use meridian_engine::record::{Body, LogRecord, SpecBody};
 use meridian_engine::replica::{Effect, Message, Outgoing, Replica, ReplicaLimits, Role, Step};
 use meridian_proto::replicas::ReplicaSet;
@@ -24,6 +25,7 @@ use super::store::{Disk, Image, Rows};
 /// Limits so small that a run of two seconds meets all of them.
 const LIMITS: ReplicaLimits =
     ReplicaLimits { lost_ticks: 8, slow_ticks: 12, join_ticks: 2, retained_bytes_max: 4000, message_bytes_max: 600 };
+const DEFERRAL: Duration = Duration::from_millis(5);
 
 pub struct Node {
     pub id: NodeId,
@@ -183,11 +185,16 @@ impl Node {
 
     pub async fn commit_loop(self: Rc<Self>) {
         loop {
-            let count = self.unsynced.borrow().len();
-            if count == 0 {
+            if self.unsynced.borrow().is_empty() {
                 self.appended.next().await;
                 continue;
             }
+            // R48: outcomes wait a moment for the sync of another record.
+            if self.unsynced.borrow().iter().all(|(_, record)| matches!(record.body, Body::Resolve { .. })) {
+                wait_at_most(self.appended.next(), DEFERRAL).await;
+            }
+            // A batch has a limited size, so the records of one call may be synced apart.
+            let count = if self.cluster().network.below(8) == 0 { 1 } else { self.unsynced.borrow().len() };
             let sync_ms = 1 + self.cluster().network.below(3) + self.disk().borrow().slow_ms;
             pass(sync_ms).await;
             if self.disk().borrow().is_full {

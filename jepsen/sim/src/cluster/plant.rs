@@ -62,6 +62,20 @@ plants! {
     RotTakenForTorn,
     /// R28: a backup answers a read without the primary.
     BackupServesReads,
+    /// R47: a commit record follows pending write intents of chunks that have other replicas.
+    WalOrderAmongReplicas,
+    /// R47: the outcomes are not appended with the commit record.
+    OutcomesAfterSharedSync,
+    /// R47: the commit timestamp ignores what the other chunks of its call have served.
+    SharedSyncIgnoresReads,
+    /// R47: a gateway takes a commit for aborted when its last write batches get no answer.
+    LostCommitTakenForAborted,
+    /// R48: a reader neither waits for a deferred outcome nor applies it.
+    DeferredOutcomeIgnored,
+    /// R48: a write intent counts as above the snapshots that were read after it, too.
+    IntentFloorRises,
+    /// R48: a read by key passes a transaction that only deletes its key.
+    PointReadPassesTombstones,
 }
 
 impl Plant {
@@ -85,6 +99,8 @@ impl Plant {
             Self::FlushBeforeAcknowledged => Bug::AppliesUnacknowledged,
             Self::HighestSequenceDedupe => Bug::HighestSequence,
             Self::CollectedVersionRead => Bug::HorizonIgnored,
+            Self::WalOrderAmongReplicas => Bug::WalOrderAmongReplicas,
+            Self::IntentFloorRises => Bug::IntentFloorRises,
             _ => return None,
         })
     }

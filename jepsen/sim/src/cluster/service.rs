@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use meridian_engine::locks::Wanted;
 use meridian_engine::pace::executor::now;
-use meridian_engine::replica::{Answer, Decide, Decision, Question, Resolve, Step, Write};
+use meridian_engine::replica::{Answer, Decide, Decision, Question, Replica, Resolve, Step, Write, WriteAnswer};
 use meridian_engine::visibility::View;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Refusal, TransactionId, Ts};
 
@@ -104,25 +104,34 @@ impl Node {
         row: Option<Row>,
         grant: Option<u64>,
     ) -> Result<(Option<Ts>, Ts), Refusal> {
-        let (cluster, mut write) = (self.cluster(), Write { epoch: route.epoch, ..write });
-        if write.deleted.is_some() && !cluster.has(Plant::OutcomeNotLogged) {
+        let write = Write { epoch: route.epoch, ..write };
+        let lacks_outcomes =
+            self.serve(route, |chunk| Ok(Step::Done(chunk.replica.lacks_outcomes_for(&write)))).await?;
+        if lacks_outcomes && !self.cluster().has(Plant::OutcomeNotLogged) {
             // R19: every replica must know the commits that the deletion saw before it applies the deletion.
-            for (transaction, commit) in self.begin_read(route, write.snapshot).await?.0.resolved {
+            for (transaction, commit) in self.begin_read(route, write.snapshot, None).await?.0.resolved {
                 self.resolve(route, transaction, Some(commit)).await?;
             }
         }
-        let append = |chunk: &mut Chunk| {
-            let is_lost = grant.is_some() && chunk.locks.grants.get(&write.transaction) != grant.as_ref();
-            if is_lost && chunk.replica.known(&write)?.is_none() && !cluster.has(Plant::LostLockIgnored) {
-                return Err(Refusal::Conflict("the lock was lost".to_owned()));
-            }
-            if cluster.has(Plant::ProofWithoutFence) {
-                write.schema_version = chunk.replica.state().schema_version;
-            }
-            chunk.replica.write(&write, row.map(Row::added).unwrap_or_default())
-        };
-        let answer = self.serve(route, append).await?;
+        let answer = self.serve(route, |chunk| self.append(chunk, write, row, grant)).await?;
         self.step(route.chunk, |chunk| Ok(Step::Done((answer.commit, chunk.replica.max_read())))).await
+    }
+
+    pub fn append(
+        &self,
+        chunk: &mut Chunk,
+        mut write: Write,
+        row: Option<Row>,
+        grant: Option<u64>,
+    ) -> Result<Step<WriteAnswer>, Refusal> {
+        let is_lost = grant.is_some() && chunk.locks.grants.get(&write.transaction) != grant.as_ref();
+        if is_lost && chunk.replica.known(&write)?.is_none() && !self.cluster().has(Plant::LostLockIgnored) {
+            return Err(Refusal::Conflict("the lock was lost".to_owned()));
+        }
+        if self.cluster().has(Plant::ProofWithoutFence) {
+            write.schema_version = chunk.replica.state().schema_version;
+        }
+        chunk.replica.write(&write, row.map(Row::added).unwrap_or_default())
     }
 
     pub async fn lock(self: Rc<Self>, route: Route, transaction: TransactionId, key: u8) -> Result<u64, Refusal> {
@@ -157,26 +166,54 @@ impl Node {
         commit: Option<Ts>,
     ) -> Result<(), Refusal> {
         let resolve = Resolve { chunk: route.chunk, epoch: route.epoch, transaction, commit };
-        self.serve(route, |chunk| chunk.replica.resolve(&resolve)).await
+        // R48: the locks end before the record is durable.
+        self.serve(route, |Chunk { replica, locks, .. }| {
+            replica.resolve(&resolve).inspect(|_| _ = locks.table.release(transaction))
+        })
+        .await
     }
 
-    /// Returns a reader's view, and the LSN up to which the scan needs the log.
-    pub async fn begin_read(self: &Rc<Self>, mut route: Route, snapshot: Ts) -> Result<(View, Lsn), Refusal> {
+    /// Returns a reader's view, and the LSN up to which the scan needs the log. With a `key`, the view is right
+    /// only for the rows of that key.
+    pub async fn begin_read(
+        self: &Rc<Self>,
+        mut route: Route,
+        snapshot: Ts,
+        key: Option<u8>,
+    ) -> Result<(View, Lsn), Refusal> {
         let cluster = self.cluster();
         if cluster.has(Plant::QuestionByOldView) {
             route.version = CatalogVersion(0);
         }
         let skip = |step| if cluster.has(Plant::ReaderSkipsPending) { Step::Done(()) } else { step };
-        self.serve(route, |chunk| chunk.replica.begin_read(route.epoch, snapshot).map(skip)).await?;
-        let list = |chunk: &mut Chunk| Ok(Step::Done((chunk.replica.foreign_stages(), chunk.replica.acknowledged())));
-        let (stages, lsn) = self.serve(route, list).await?;
+        let is_relevant = |_: &Replica, id| key.is_none_or(|key| self.touches(id, route.chunk, key));
+        self.serve(route, |chunk| chunk.replica.begin_scan(route.epoch, snapshot, is_relevant).map(skip)).await?;
+        let list = |chunk: &mut Chunk| {
+            Ok(Step::Done((chunk.replica.foreign_intents(snapshot, is_relevant), chunk.replica.acknowledged())))
+        };
+        let (intents, lsn) = self.serve(route, list).await?;
         let mut view = View { snapshot, ..View::default() };
-        for (transaction, holder) in stages.into_iter().filter(|_| !cluster.has(Plant::ReaderAsksNobody)) {
+        for commit in intents.committed.into_iter().filter(|_| !cluster.has(Plant::DeferredOutcomeIgnored)) {
+            cluster.count("reads of deferred outcomes");
+            view.resolved.extend([commit]);
+        }
+        for (transaction, holder) in intents.in_doubt.into_iter().filter(|_| !cluster.has(Plant::ReaderAsksNobody)) {
             // A holder that is gone may have told this chunk since the stages were listed, so the read begins again.
             let answer = self.ask_holder(holder, transaction, snapshot).await.map_err(|_| elsewhere(holder))?;
             view.resolved.extend(answer.flatten().map(|commit| (transaction, commit)));
         }
         Ok((view, lsn))
+    }
+
+    /// Whether the transaction has added or deleted a row of the key so far, as a shard knows from its footprints.
+    fn touches(&self, id: TransactionId, chunk: ChunkId, key: u8) -> bool {
+        let (history, skips_deleted) =
+            (self.cluster().history.borrow(), self.cluster().has(Plant::PointReadPassesTombstones));
+        let changes = history.changes.iter().filter(|change| (change.transaction, change.chunk) == (id, chunk));
+        changes
+            .flat_map(|change| [change.added, change.deleted.filter(|_| !skips_deleted)])
+            .flatten()
+            .any(|row| row.key == key)
     }
 
     /// The rows of a replica that has acknowledged the log up to `lsn`.

@@ -15,6 +15,7 @@ use super::meta::CATALOG;
 use super::node::Node;
 use super::plant::Plant;
 use super::service::Route;
+use super::shared_sync::BufferedWrite;
 use super::store::Row;
 
 /// A statement on one chunk. Statements do not see their transaction's rows, so only inserts may follow one another on
@@ -111,7 +112,7 @@ impl Transaction {
         let deleted = match statement {
             Statement::Insert | Statement::InsertAndUndo => None,
             Statement::Update | Statement::Delete => gateway.read(&snapshot, chunk).await?.pop(),
-            Statement::Upsert(_) => gateway.read(&snapshot, chunk).await?.into_iter().find(|row| row.key == key),
+            Statement::Upsert(_) => gateway.read_key(&snapshot, chunk, key).await?.pop(),
         };
         let (number, key) = (gateway.cluster().serial() as u32, deleted.map_or(key, |old| old.key));
         let added = (statement != Statement::Delete).then_some(Row {
@@ -123,9 +124,18 @@ impl Transaction {
     }
 
     pub async fn write(&mut self, planned: Planned) -> Result<(), Refusal> {
-        let mut write = self.request(&planned);
-        let (cluster, chunk, row, grant) = (self.gateway.cluster(), write.chunk, planned.change.added, planned.grant);
-        cluster.history.borrow_mut().changes.push(planned.change);
+        let write = self.buffer(planned);
+        self.send(write).await
+    }
+
+    fn buffer(&mut self, planned: Planned) -> BufferedWrite {
+        let write = BufferedWrite { write: self.request(&planned), row: planned.change.added, grant: planned.grant };
+        self.gateway.cluster().history.borrow_mut().changes.push(planned.change);
+        write
+    }
+
+    async fn send(&mut self, BufferedWrite { mut write, row, grant }: BufferedWrite) -> Result<(), Refusal> {
+        let (cluster, chunk) = (self.gateway.cluster(), write.chunk);
         let send = |write: Write| async move |node: Rc<Node>, route| node.write(route, write, row, grant).await;
         if self.only.is_some() && cluster.has(Plant::RepeatUnderNewIdentity) {
             let answer = self.gateway.member.ask(chunk, send(write.clone())).await;
@@ -144,6 +154,38 @@ impl Transaction {
             }
         }
         Ok(())
+    }
+
+    /// Commits with writes that the gateway has buffered (R49). Those for the holder's node carry the request (R47).
+    pub async fn commit_buffered(mut self, planned: Vec<Planned>) -> Result<bool, Refusal> {
+        let (gateway, transaction) = (Rc::clone(&self.gateway), self.id);
+        let buffered: Vec<_> = planned.into_iter().map(|planned| self.buffer(planned)).collect();
+        let Some(holder) = self.core.abort().map(|decide| decide.holder) else { return Ok(false) };
+        let (node, holder) = gateway.member.route(holder)?;
+        let mut last = Vec::new();
+        for write in buffered {
+            match gateway.member.route(write.write.chunk)? {
+                (primary, route) if primary == node => last.push((route, write)),
+                _ => self.send(write).await?,
+            }
+        }
+        let End::Decide(at) = self.core.end_with(last.len()) else { return Ok(false) };
+        let (Route { chunk, epoch, .. }, participants, writes) = (holder, at.participants, last.clone());
+        let decide =
+            Decide { chunk, epoch, transaction, commit: true, max_read: at.floor, participants, pieces: at.pieces };
+        let call = async move |node: Rc<Node>| node.write_and_decide(writes, holder, decide).await;
+        if let Ok(commit) = gateway.member.ask_node(node, call).await {
+            gateway.cluster().history.borrow_mut().tell(transaction, Some(commit));
+            let is_told = |id: &ChunkId| *id == chunk || last.iter().any(|(route, _)| route.chunk == *id);
+            self.resolve(self.core.participants().filter(|id| !is_told(id)), Some(commit)).await;
+            return Ok(true);
+        }
+        for (_, write) in last {
+            if self.send(write).await.is_err() && gateway.cluster().has(Plant::LostCommitTakenForAborted) {
+                gateway.cluster().history.borrow_mut().decide(transaction, None);
+            }
+        }
+        Ok(self.end(true).await)
     }
 
     fn request(&mut self, Planned { snapshot, change, .. }: &Planned) -> Write {
@@ -193,13 +235,18 @@ impl Transaction {
 
     /// Decides, then tells the participants; true if the transaction is known to have committed.
     pub async fn end(self, commit: bool) -> bool {
-        let (Ok(outcome), id) = (self.decide(commit).await, self.id) else { return false };
+        let Ok(outcome) = self.decide(commit).await else { return false };
+        self.resolve(self.core.participants(), outcome).await;
+        outcome.is_some()
+    }
+
+    async fn resolve(&self, chunks: impl Iterator<Item = ChunkId>, outcome: Option<Ts>) {
+        let id = self.id;
         let tell = |chunk| self.gateway.insist(chunk, async move |node, route| node.resolve(route, id, outcome).await);
-        let told = join_all(self.core.participants().map(tell)).await;
+        let told = join_all(chunks.map(tell)).await;
         if told.iter().all(|told| matches!(told, Ok(()) | Err(Refusal::Dropping(_)))) {
             self.gateway.settled.borrow_mut().open.retain(|open| *open != id.sequence);
         }
-        outcome.is_some()
     }
 }
 

@@ -72,7 +72,10 @@ pub fn run(seed: u64, plant: Option<Plant>) -> Result<Summary, String> {
     play(seed, plant, async |cluster| {
         let network = &cluster.network;
         network.noise.set(network.pick(&[0, 3, 10, 30]));
-        (0..CHUNKS).for_each(|_| cluster.create_any_chunk());
+        // Only unreplicated chunks of one node can share the sync of a commit record.
+        let neighbours = network.pick(&[0, 0, 0, 2]);
+        (0..neighbours).for_each(|_| _ = cluster.create_chunk(replicas(&NODES[..1])));
+        (neighbours..CHUNKS).for_each(|_| cluster.create_any_chunk());
         GATEWAYS.into_iter().for_each(|address| cluster.start_clients(address));
         let kinds: Vec<Fault> = (0..2 + network.below(6)).map(|_| network.pick(&KINDS)).collect();
         let strike = async |_| {
@@ -209,7 +212,7 @@ impl Cluster {
 impl Gateway {
     async fn act(self: &Rc<Self>) -> Result<(), Refusal> {
         let (network, chunk) = (&self.cluster().network, self.cluster().any_chunk());
-        match network.below(13) {
+        match network.below(17) {
             0..=2 => _ = self.execute(chunk, network.pick(&STATEMENTS)).await,
             3..=6 => self.transact().await,
             7 => {
@@ -222,6 +225,8 @@ impl Gateway {
             }
             8 => _ = self.read(&self.snapshot().await?, chunk).await?,
             9 if self.member.view().is_enforcing() => self.prove(chunk).await?,
+            10..=12 => self.transact_buffered().await?,
+            13 => _ = self.read_key(&self.snapshot().await?, chunk, network.pick(&[0, 1, 2])).await?,
             _ => {
                 // The snapshot may be held over a failover.
                 let snapshot = self.snapshot().await?;
@@ -254,6 +259,20 @@ impl Gateway {
         } else {
             transaction.end(is_well && network.below(8) != 0).await;
         }
+    }
+
+    async fn transact_buffered(self: &Rc<Self>) -> Result<(), Refusal> {
+        let (network, mut transaction) = (&self.cluster().network, self.begin());
+        let (mut chunks, mut buffered) = (self.cluster().catalog().active(), Vec::new());
+        chunks.rotate_left(network.below(CHUNKS as u64) as usize);
+        for chunk in chunks.into_iter().take(network.pick(&[2, 3])) {
+            let statement = network.pick(&[Insert, Insert, Update, Delete, Upsert(1), Upsert(2)]);
+            if statement == Insert && network.below(3) == 0 {
+                transaction.run(chunk, Insert).await?;
+            }
+            buffered.push(transaction.plan(chunk, statement).await?);
+        }
+        transaction.commit_buffered(buffered).await.map(drop)
     }
 
     async fn think(&self) {

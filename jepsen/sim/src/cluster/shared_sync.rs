@@ -1,0 +1,75 @@
+//! A transaction's last write batches and its commit record in one call and one sync (R47). A node is one shard.
+
+use std::rc::Rc;
+
+use futures::future::{join, join_all};
+use meridian_engine::replica::{Decide, Decision, Resolve, Step, Write};
+use meridian_proto::{Refusal, Ts};
+
+use super::node::{Chunk, Node, elsewhere};
+use super::plant::Plant;
+use super::service::Route;
+use super::store::Row;
+
+#[derive(Clone)]
+pub struct BufferedWrite {
+    pub write: Write,
+    pub row: Option<Row>,
+    pub grant: Option<u64>,
+}
+
+impl Node {
+    /// Returns the commit timestamp once all chunks of the call have logged it.
+    pub async fn write_and_decide(
+        self: Rc<Self>,
+        writes: Vec<(Route, BufferedWrite)>,
+        holder: Route,
+        decide: Decide,
+    ) -> Result<Ts, Refusal> {
+        let (cluster, declined) = (self.cluster(), || elsewhere(holder.chunk));
+        let others: Vec<Route> =
+            writes.iter().map(|(route, _)| *route).filter(|route| route.chunk != holder.chunk).collect();
+        for route in others.iter().chain([&holder]) {
+            self.serve(*route, |_| Ok(Step::Done(()))).await?;
+        }
+        // Nothing yields from here until all records are appended.
+        for (route, BufferedWrite { write, row, grant }) in writes {
+            let append = |chunk: &mut Chunk| match chunk.replica.lacks_outcomes_for(&write) {
+                true => Err(declined()),
+                false => self.append(chunk, Write { epoch: route.epoch, ..write }, row, grant),
+            };
+            self.drive(route.chunk, append).ok_or_else(declined)??;
+        }
+        let mut decide = Decide { epoch: holder.epoch, ..decide };
+        for route in others.iter().chain([&holder]) {
+            let look = |chunk: &mut Chunk| (chunk.replica.commits_in_wal_order(), chunk.replica.max_read());
+            let (is_ordered, max_read) = self.drive(route.chunk, look).ok_or_else(declined)?;
+            if !others.is_empty() && !is_ordered {
+                return Err(declined());
+            }
+            if !cluster.has(Plant::SharedSyncIgnoresReads) {
+                decide.max_read = decide.max_read.max(max_read);
+            }
+        }
+        let decided = self.drive(holder.chunk, |chunk| chunk.replica.decide(&decide)).ok_or_else(declined)??;
+        let (Step::Done(answer) | Step::Wait { answer, .. }) = decided;
+        let commit = if let Decision::Committed(commit) = answer { Some(commit) } else { None };
+        cluster.count(if others.is_empty() {
+            "commits with the holder's writes"
+        } else {
+            "commits of several chunks in one sync"
+        });
+        let log_outcome = |route: &Route| {
+            let resolve = Resolve { chunk: route.chunk, epoch: route.epoch, transaction: decide.transaction, commit };
+            self.step(route.chunk, move |chunk| chunk.replica.log_outcome(&resolve))
+        };
+        let (decided, outcomes) = (self.step(holder.chunk, |_| Ok(decided)), join_all(others.iter().map(log_outcome)));
+        let (decided, outcomes) = match cluster.has(Plant::OutcomesAfterSharedSync) {
+            true => (Ok(decided.await?), outcomes.await),
+            false => join(decided, outcomes).await,
+        };
+        decided?;
+        outcomes.into_iter().collect::<Result<(), _>>()?;
+        commit.ok_or_else(declined)
+    }
+}
