@@ -51,6 +51,10 @@ pub enum Bug {
     WalOrderAmongReplicas,
     /// R48: a write intent counts as above the snapshots that were read after it, too.
     IntentFloorRises,
+    /// R46: the newest times of series start without those in the chunk's segments.
+    StoredTimesForgotten,
+    /// R46: a search for keys passes for the latest state although it has met a change that it does not see.
+    UnseenChangesIgnored,
 }
 
 /// Plants a bug in all replicas of this thread.
