@@ -7,7 +7,6 @@ use std::pin::Pin;
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::TryStreamExt;
-use futures::future::join_all;
 use futures::stream::{self, Stream};
 use meridian_client::cluster::{LocalDataNode, PlanObject, ScanPart, ScanParts};
 use meridian_engine::Answer as Outcome;
@@ -192,22 +191,11 @@ impl LocalDataNode for Service {
     }
 
     async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse {
-        let writes = request.writes.into_iter().map(|write| async { self.0.write(WriteCall::try_from(write)?).await });
-        let mut response = wire::WriteManyResponse::default();
-        for (position, written) in (0..).zip(join_all(writes).await) {
-            match written {
-                Ok(written) => response.max_read = response.max_read.max(written.max_read),
-                Err(refusal) => drop(response.refusals.insert(position, refusal.into())),
-            }
-        }
-        response
+        self.0.write_many(request).await
     }
 
     async fn resolve_many(&self, request: wire::ResolveManyRequest) -> wire::ResolveManyResponse {
-        let resolves =
-            request.resolves.into_iter().map(|of| async move { self.0.resolve(ResolveCall::try_from(of)?).await });
-        let refused = (0..).zip(join_all(resolves).await).filter(|(_, resolved)| resolved.is_err());
-        wire::ResolveManyResponse { refused: refused.map(|(position, _)| position).collect() }
+        self.0.resolve_many(request).await
     }
 
     async fn scan(&self, request: wire::ScanRequest, plan: Option<PlanObject>) -> Result<ScanParts, Refusal> {

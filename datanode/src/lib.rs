@@ -41,6 +41,7 @@ mod tier;
 mod replication;
 mod renewals;
 mod statement_error;
+mod read_locks;
 mod scan;
 mod seal;
 mod maintenance;
@@ -54,6 +55,8 @@ mod reads;
 mod changes;
 mod key_searches;
 mod lock_calls;
+mod writes;
+mod resolves;
 mod invalidations;
 mod tiering;
 

@@ -10,7 +10,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::ScanPart;
-use meridian_engine::{Answer as Outcome, ScanStatistics, Shard};
+use meridian_engine::{Answer as Outcome, Resolve, ScanStatistics, Shard};
 use meridian_fragment::{Account, Measured, is_one_step, leaves_of, measured, timed};
 use meridian_proto::catalog::Table;
 use meridian_proto::{Refusal, Slot, TableId, TransactionId, Ts, wire};
@@ -19,11 +19,12 @@ use tracing::debug;
 
 use crate::bridge::{Answer, Lane, Place, ShardHandle};
 use crate::endable::endable;
+use crate::read_locks::ReadLock;
 use crate::readers::Reading;
 use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, ScanCall};
-use crate::scan::{ChunkRead, RESULT_BATCHES_MAX, Ran, ScanWork, Undecided, begin_and_run, begin_reads, run_scan};
-use crate::service::{Heard, Inner, resolve_at};
+use crate::scan::{ChunkRead, RESULT_BATCHES_MAX, Ran, ScanWork, Undecided, begin_and_run, run_scan};
+use crate::service::{Heard, Inner};
 use crate::statement_error::refusal_of;
 
 /// Questions for outcomes that one read has in flight.
@@ -41,7 +42,7 @@ impl Inner {
         let shard = locals[0].shard.clone();
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let cells: Arc<[_]> = locals.iter().map(|local| (local.table.id, local.chunk.slot)).collect();
-        let (work, chunks) = (self.work(&call, Vec::new(), &cells), call.chunks.clone());
+        let (work, chunks) = (self.work(&call, Vec::new(), &cells, &locals[0].table), call.chunks.clone());
         let statement = Account::current();
         let run =
             move |shard: Shard, place: Place| endable(statement, begin_and_run(shard, place, work, chunks, sender));
@@ -50,9 +51,23 @@ impl Inner {
         Ok(Results { service, table, shard, call, cells, batches, answer, rest: VecDeque::new(), started, _reading })
     }
 
-    fn work(&self, call: &ScanCall, chunks: Vec<ChunkRead>, cells: &Arc<[(TableId, Slot)]>) -> ScanWork {
+    fn work(
+        &self,
+        call: &ScanCall,
+        chunks: Vec<ChunkRead>,
+        cells: &Arc<[(TableId, Slot)]>,
+        table: &Arc<Table>,
+    ) -> ScanWork {
+        let lock = call.lock.as_ref().filter(|lock| call.chunks == [lock.chunk] && !self.turns.is_preceded(lock.turn));
+        let lock = lock.map(|lock| ReadLock {
+            locks: Arc::clone(&self.locks),
+            table: Arc::clone(table),
+            chunk: lock.chunk,
+            transaction: lock.transaction,
+            has_locks: lock.has_locks,
+        });
         let (plan, runtime) = (Arc::clone(&call.plan), Arc::clone(&self.runtimes[usize::from(call.shard.0)]));
-        ScanWork { plan, chunks, cells: Arc::clone(cells), snapshot: call.snapshot, own: call.own, runtime }
+        ScanWork { plan, chunks, cells: Arc::clone(cells), snapshot: call.snapshot, own: call.own, runtime, lock }
     }
 
     /// Takes office for the chunks of a scan. All must belong to its tables and lie on the shard that it names.
@@ -96,8 +111,7 @@ impl Inner {
             .try_collect()
             .await?;
         let (mut chunks, mut has_orphans) = (Vec::with_capacity(begun.len()), false);
-        for Undecided { chunk, stages } in begun {
-            let mut resolved = Vec::new();
+        for Undecided { chunk, stages, mut resolved } in begun {
             for (transaction, _) in stages {
                 match answers.get(&transaction) {
                     Some(Heard::Outcome(Outcome::Committed { commit, .. })) => {
@@ -119,7 +133,10 @@ impl Inner {
         if has_orphans {
             // R5: a holder may have told the chunk of a commit before it went, and that record may be pending.
             let (listed, snapshot) = (call.chunks.clone(), call.snapshot);
-            shard.call(Lane::Write, move |shard: Shard| begin_reads(shard, listed, snapshot)).await?;
+            let wait = move |shard: Shard| async move {
+                try_join_all(listed.iter().map(|read| shard.begin_read(read.chunk, read.epoch, snapshot))).await
+            };
+            shard.call(Lane::Write, wait).await?;
         }
         Ok(chunks)
     }
@@ -167,7 +184,10 @@ impl Results {
                     // Rows in the channel come before those that were kept back.
                     self.rest = self.batches.drain().chain(finished.rest).collect();
                     let operators = if self.call.is_measured { operators_of(&self.call.plan) } else { Vec::new() };
-                    let statistics = wire_statistics(&finished.statistics, elapsed_us, operators);
+                    if let (Some(lock), Some(_)) = (&self.call.lock, finished.locked_row) {
+                        self.service.turns.give_up(lock.turn);
+                    }
+                    let statistics = wire_statistics(&finished.statistics, elapsed_us, operators, finished.locked_row);
                     return Ok(Some(ScanPart::Statistics(statistics)));
                 }
                 Ran::Undecided(begun) => self.run_settled(begun).await?,
@@ -178,7 +198,7 @@ impl Results {
     /// Runs the scan after the outcomes of its foreign stages were learned.
     async fn run_settled(&mut self, begun: Vec<Undecided>) -> Result<(), Refusal> {
         let chunks = self.service.learn_outcomes(&self.shard, begun, &self.call).await?;
-        let work = self.service.work(&self.call, chunks, &self.cells);
+        let work = self.service.work(&self.call, chunks, &self.cells, &self.table);
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let statement = Account::current();
         let run = move |shard: Shard, place: Place| endable(statement, run_scan(shard, place, work, sender));
@@ -215,7 +235,9 @@ fn check_table(local: &LocalChunk, call: &ScanCall) -> Result<(), Refusal> {
 fn tell_chunk(shard: &ShardHandle<Shard>, chunk: ChunkRef, transaction: TransactionId, commit: Option<Ts>) {
     let shard = shard.clone();
     tokio::spawn(async move {
-        if let Err(error) = resolve_at(&shard, chunk, transaction, commit).await {
+        let resolve = Resolve { chunk: chunk.chunk, epoch: chunk.epoch, transaction, commit };
+        let append = move |shard: Shard| async move { shard.start_resolve(resolve, commit.is_some()).map(drop) };
+        if let Err(error) = shard.call(Lane::Write, append).await {
             debug!(%transaction, chunk = %chunk.chunk, %error, "outcome not noted");
         }
     });
@@ -236,6 +258,7 @@ fn wire_statistics(
     statistics: &ScanStatistics,
     elapsed_us: u64,
     operators: Vec<wire::OperatorStatistics>,
+    locked_row: Option<u64>,
 ) -> wire::ScanStatistics {
     wire::ScanStatistics {
         rows_scanned: statistics.rows_scanned,
@@ -249,5 +272,6 @@ fn wire_statistics(
         bytes_read: statistics.bytes_read,
         elapsed_us,
         operators,
+        locked_row,
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_client::cluster::{Maintenance, PlanObject};
-use meridian_engine::{DeletedRows, Settled, Write, WriteMode};
+use meridian_engine::{Decide, DeletedRows, Settled, Write, WriteMode};
 use meridian_fragment::{BARE_VERSION, SharedFragment, decode, decode_bare, fragment_version, leaf_of, leaves_of};
 use meridian_proto::convert::ConvertError;
 use meridian_proto::{
@@ -34,6 +34,8 @@ pub struct WriteCall {
     pub portion: Option<u64>,
     /// Locks that a write in one phase takes for itself.
     pub lock: Option<(Wanted, Turn)>,
+    /// Columns in which each deleted row equals an added one.
+    pub kept_columns: Vec<u32>,
     /// Keys that the shard locks and checks before it appends the rows.
     pub unique_keys: Vec<wire::LockedKey>,
 }
@@ -120,6 +122,8 @@ pub struct ScanCall {
     pub is_measured: bool,
     /// Set if the rows are to be changed instead of returned.
     pub change: Option<wire::RowChange>,
+    /// Set if the one row of the result is to be locked.
+    pub lock: Option<Arc<LockCall>>,
 }
 
 impl TryFrom<wire::WriteRequest> for WriteCall {
@@ -149,6 +153,7 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             version: CatalogVersion(wire.catalog_version),
             write,
             floor,
+            kept_columns: wire.kept_columns,
             has_locks: wire.has_locks,
             portion: wire.portion,
             unique_keys: wire.unique_keys,
@@ -218,6 +223,15 @@ impl TryFrom<wire::DecideRequest> for DecideCall {
             participants: wire.participants.into_iter().map(ChunkId).collect(),
             pieces: wire.pieces,
         })
+    }
+}
+
+impl From<DecideCall> for Decide {
+    fn from(call: DecideCall) -> Self {
+        let DecideCall {
+            holder: ChunkRef { chunk, epoch }, transaction, commit, max_read, participants, pieces, ..
+        } = call;
+        Self { chunk, epoch, transaction, commit, max_read, participants, pieces }
     }
 }
 
@@ -336,11 +350,12 @@ impl ScanCall {
             query: wire.query,
             is_measured: wire.is_measured,
             change: wire.change,
+            lock: wire.lock.map(LockCall::try_from).transpose()?.map(Arc::new),
         })
     }
 }
 
-fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Refusal> {
+pub fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Refusal> {
     let (hashes, rest) = wire.hashes.as_chunks::<16>();
     if !rest.is_empty() {
         return protocol("a part of a row's hash");

@@ -27,6 +27,7 @@ use futures::StreamExt;
 use futures::future::{BoxFuture, Either, select, try_join_all};
 use meridian_engine::pace::breathe_reading;
 use meridian_engine::scan::BATCH_ROWS_MAX;
+use meridian_engine::shard::PointFilter;
 use meridian_engine::{
     Answered, BucketSearch, Fact, Facts, GroupMemory, Scan, ScanMemory, ScanStatistics, ScanStream, SeriesPredicate,
     SeriesSearch, Shard, SortColumn, SortedScan, Value, Want,
@@ -39,6 +40,7 @@ use meridian_fragment::{
 use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, Slot, TableId, TransactionId, Ts, numeric};
 
 use crate::bridge::Place;
+use crate::read_locks::ReadLock;
 use crate::request::ChunkRef;
 use crate::statement_error::refusal_of;
 
@@ -71,6 +73,7 @@ pub struct ScanWork {
     pub own: Option<(TransactionId, CommandId)>,
     /// Runtime of the shard. Its memory pool limits all scans together.
     pub runtime: Arc<RuntimeEnv>,
+    pub lock: Option<ReadLock>,
 }
 
 /// One chunk of a scan, with the transaction outcomes that were learned for it.
@@ -84,6 +87,8 @@ pub struct ChunkRead {
 pub struct Undecided {
     pub chunk: ChunkRef,
     pub stages: Vec<(TransactionId, ChunkId)>,
+    /// Commits that the chunk knows although it has not applied them yet.
+    pub resolved: Vec<(TransactionId, Ts)>,
 }
 
 /// The DataFusion runtime that all scans of a shard share. It never spills: that would need tokio, and the gateway can
@@ -97,15 +102,15 @@ pub fn shard_runtime(memory_bytes_max: usize) -> Result<Arc<RuntimeEnv>, Refusal
 }
 
 /// Begins a read of all chunks at the snapshot. Runs on the shard.
-pub async fn begin_reads(shard: Shard, chunks: Vec<ChunkRef>, snapshot: Ts) -> Result<Vec<Undecided>, Refusal> {
+async fn begin_reads(shard: &Shard, chunks: Vec<ChunkRef>, work: &ScanWork) -> Result<Vec<Undecided>, Refusal> {
+    let leaf = work.plan.downcast_ref::<ChunkScanExec>();
+    let filter = &leaf
+        .and_then(|leaf| Some(PointFilter { schema_version: leaf.schema_version(), values: leaf.point_values()? }));
     // R4: `max_read` is raised in all chunks before the first row of any is read. R5: the read waits for pending
     // records, for all chunks together, since one group commit writes them.
-    let begun = chunks.into_iter().map(|chunk| {
-        let shard = shard.clone();
-        async move {
-            let stages = shard.begin_read(chunk.chunk, chunk.epoch, snapshot).await?;
-            Ok(Undecided { chunk, stages })
-        }
+    let begun = chunks.into_iter().map(|chunk| async move {
+        let intents = shard.begin_scan(chunk.chunk, chunk.epoch, work.snapshot, filter.as_ref()).await?;
+        Ok(Undecided { chunk, stages: intents.in_doubt, resolved: intents.committed })
     });
     try_join_all(begun).await
 }
@@ -115,6 +120,7 @@ pub struct Finished {
     pub statistics: ScanStatistics,
     /// The last rows, which were not sent through the channel.
     pub rest: Vec<RecordBatch>,
+    pub locked_row: Option<u64>,
     /// Keeps the channel open. Otherwise the receiver would wake twice: for the end of the channel, and for this
     /// answer.
     _results: flume::Sender<RecordBatch>,
@@ -136,13 +142,13 @@ pub async fn begin_and_run(
     chunks: Vec<ChunkRef>,
     results: flume::Sender<RecordBatch>,
 ) -> Result<Ran, Refusal> {
-    let begun = begin_reads(shard.clone(), chunks, work.snapshot).await?;
+    let begun = begin_reads(&shard, chunks, &work).await?;
     let own = work.own.map(|(transaction, _)| transaction);
     if begun.iter().flat_map(|chunk| &chunk.stages).any(|(transaction, _)| Some(*transaction) != own) {
         return Ok(Ran::Undecided(begun));
     }
     let read =
-        |begun: Undecided| ChunkRead { chunk: begun.chunk.chunk, epoch: begun.chunk.epoch, resolved: Vec::new() };
+        |begun: Undecided| ChunkRead { chunk: begun.chunk.chunk, epoch: begun.chunk.epoch, resolved: begun.resolved };
     let work = ScanWork { chunks: begun.into_iter().map(read).collect(), ..work };
     run_scan(shard, place, work, results).await
 }
@@ -196,7 +202,9 @@ pub async fn run_scan(
     // The groups were in memory until here, since they are sent last.
     drop(group_memory);
     let statistics = ScanStatistics { rows_returned, ..*statistics.borrow() };
-    Ok(Ran::Done(Finished { statistics, rest, _results: results.clone() }))
+    let lock = work.lock.as_ref().filter(|_| rows_returned == 1 && !results.is_disconnected());
+    let locked_row = lock.and_then(|lock| lock.try_acquire(&shard, rest.first()?, work.snapshot));
+    Ok(Ran::Done(Finished { statistics, rest, locked_row, _results: results.clone() }))
 }
 
 /// Sends all rows except the last few. Returns the number of all rows, and the rows not sent. An aggregate returns all

@@ -9,7 +9,7 @@ use std::time::Duration;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use futures::future::{join_all, try_join_all};
 use meridian_client::cluster::{CatalogView, Cluster, Maintenance};
-use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, Shard, ShardStatus, Undo, WriteMode};
+use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, Shard, ShardStatus, Undo};
 use meridian_proto::ClusterId;
 use meridian_proto::catalog::ChunkState;
 use meridian_proto::time_mark::NoMark;
@@ -21,17 +21,15 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::bridge::{Lane, ShardHandle};
-use crate::floor;
 use crate::identity::Identity;
-use crate::key_checks::KeyCheck;
-use crate::locks::{Locks, lost_locks};
+use crate::locks::Locks;
 use crate::maintenance::{Rewrite, sizes_on};
 use crate::pending_rows::PendingRowsStore;
 use crate::renewals::Renewals;
 use crate::replica_roles::{LocalChunk, ReplicaRoles};
 use crate::replication::Healer;
 use crate::request::{
-    ChunkRef, ChunkSizesCall, DecideCall, MaintainCall, OutcomeCall, ResolveCall, SealCall, UndoCall, WriteCall,
+    ChunkRef, ChunkSizesCall, DecideCall, MaintainCall, OutcomeCall, ResolveCall, SealCall, UndoCall,
 };
 use crate::seal::seal;
 use crate::tier::Tier;
@@ -137,65 +135,6 @@ impl Service {
 }
 
 impl Inner {
-    pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Refusal> {
-        self.roles.writes.note_write();
-        let (mut write, mut floor) = (call.write, call.floor);
-        let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
-        let local = self.local_chunk(call.version, chunk).await?;
-        self.roles.check_snapshot(write.snapshot.max(floor.unwrap_or_default())).await?;
-        let portion = call.portion.map(|id| (write.transaction, write.chunk, id));
-        let has_lost_rows = portion.is_some_and(|portion| !self.pending.fill(portion, &mut write));
-        let (transaction, is_stage) = (write.transaction, write.mode != WriteMode::OnePhase);
-        if call.has_locks && is_stage {
-            // R13: a search for silent gateways may have listed the stages before this one.
-            self.renewals.renew(transaction, Instant::now());
-        }
-        let own_locks = match &call.lock {
-            Some((wanted, turn)) => self.lock_for(&write, wanted, *turn).await?,
-            None => None,
-        };
-        let lacks_locks = || (call.has_locks || call.lock.is_some()) && !self.locks.holds(chunk.chunk, transaction);
-        // Without its locks a write is a duplicate or is refused. Two duplicates would wait for each other's stages.
-        let came_without_locks = lacks_locks();
-        if write.deleted.is_some() && !came_without_locks {
-            floor = floor::after_wait(&self.roles, floor, self.wait_for_rows(&write)).await?;
-            self.log_outcomes(&local.shard, &write).await?;
-        }
-        let _room = self.write_room(&local, write.rows.len()).await?;
-        // R17: the pass moves to the shard with the rows. It is returned only when they are durable, even if the
-        // caller is gone.
-        let pass = self.roles.gates.enter(chunk).await?;
-        let has_lost_locks = came_without_locks || lacks_locks();
-        let check = KeyCheck::new(call.unique_keys, &local, &self.locks, &self.usage);
-        let append = move |shard: Shard| async move {
-            let _held = (pass, own_locks);
-            // R21: another transaction may have taken the keys since. A write that is in the log already stands.
-            if (has_lost_locks || has_lost_rows) && !shard.has_write(&write)? {
-                return Err(lost_locks());
-            }
-            let key_locks = check.run(&shard, &write).await?;
-            floor::raise(&shard, &write, floor).await?;
-            let written = shard.append(write).await?.acknowledged().await?;
-            key_locks.confirm().map(|()| written)
-        };
-        let started = Instant::now();
-        let written = local.shard.call(Lane::Write, append).await?;
-        self.usage.note_write(local.shard.shard(), &local.table, written.row_count);
-        if !is_stage {
-            self.usage.note_commit(local.shard.shard(), started.elapsed());
-        }
-        self.pending.remove(portion);
-        // R21: a stage protects the locks only from now on.
-        if is_stage && !has_lost_locks && lacks_locks() {
-            return Err(lost_locks());
-        }
-        Ok(wire::WriteResponse {
-            commit: written.commit.map_or(0, |commit| commit.0),
-            max_read: written.max_read.0,
-            row_count: written.row_count,
-        })
-    }
-
     pub(crate) async fn decide(&self, call: DecideCall) -> Result<wire::DecideResponse, Refusal> {
         let local = match self.local_chunk(call.version, call.holder).await {
             Err(Refusal::Dropping(chunk)) => {
@@ -204,21 +143,13 @@ impl Inner {
             local => local?,
         };
         self.roles.check_snapshot(call.max_read).await?;
-        let decide = Decide {
-            chunk: call.holder.chunk,
-            epoch: call.holder.epoch,
-            transaction: call.transaction,
-            commit: call.commit,
-            max_read: call.max_read,
-            participants: call.participants,
-            pieces: call.pieces,
-        };
+        let (holder, transaction, decide) = (call.holder.chunk, call.transaction, Decide::from(call));
         let started = Instant::now();
         let decision = local.shard.call(Lane::Write, |shard: Shard| async move { shard.decide(decide).await }).await?;
         if matches!(decision, Decision::Committed(_)) {
             self.usage.note_commit(local.shard.shard(), started.elapsed());
         }
-        self.locks.end_stage(call.holder.chunk, call.transaction);
+        self.locks.end_stage(holder, transaction);
         Ok(wire::DecideResponse { commit: commit_of(decision) })
     }
 
@@ -327,7 +258,7 @@ impl Inner {
         Ok(())
     }
 
-    async fn write_room(&self, local: &LocalChunk, bytes: usize) -> Result<SemaphorePermit<'_>, Refusal> {
+    pub(crate) async fn write_room(&self, local: &LocalChunk, bytes: usize) -> Result<SemaphorePermit<'_>, Refusal> {
         let room = &self.write_bytes[usize::from(local.shard.shard().0)];
         let units = bytes.div_ceil(WRITE_BYTES_UNIT).min(WRITE_BYTES_MAX / WRITE_BYTES_UNIT);
         match tokio::time::timeout(WRITE_ROOM_WAIT, room.acquire_many(units as u32)).await {
@@ -438,7 +369,7 @@ pub(crate) async fn resolve_at(
     shard.call(Lane::Write, move |shard: Shard| async move { shard.resolve(resolve).await }).await
 }
 
-fn commit_of(decision: Decision) -> u64 {
+pub(crate) fn commit_of(decision: Decision) -> u64 {
     match decision {
         Decision::Committed(commit) => commit.0,
         Decision::Aborted => 0,

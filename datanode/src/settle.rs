@@ -52,8 +52,9 @@ impl Inner {
         self.unlock_silent(&stages.iter().map(|stage| stage.transaction).collect(), now);
         let is_due = |stage: &OpenStage| {
             let since = *first_seen.entry((stage.chunk, stage.transaction)).or_insert(now);
-            let may_lack_holder = stage.is_old && stage.holder != stage.chunk;
-            may_lack_holder || self.renewals.is_silent(stage.transaction, since, now)
+            // An old stage may lack its holder. An inherited one locks its chunk, and may only have lost its outcome.
+            let is_urgent = stage.is_old || presumed.contains(&(stage.chunk, stage.transaction));
+            (is_urgent && stage.holder != stage.chunk) || self.renewals.is_silent(stage.transaction, since, now)
         };
         let due: Vec<OpenStage> = stages.into_iter().filter(is_due).collect();
         let settled = stream::iter(due).for_each_concurrent(AT_ONCE, |stage| async move {

@@ -253,6 +253,15 @@ impl ChunkScanExec {
         })
     }
 
+    /// The points that [`Self::rows_at_points`] tests; `None` unless the leaf has some, and wants plain rows.
+    #[must_use]
+    pub fn point_values(&self) -> Option<Vec<(usize, arrow::array::Scalar<ArrayRef>)>> {
+        let tested =
+            self.points().filter(|(column, _)| matches!(self.want, Want::Rows) && self.projection.contains(column));
+        let values: Vec<_> = tested.filter_map(|(column, value)| Some((column, value.to_scalar().ok()?))).collect();
+        (!values.is_empty()).then_some(values)
+    }
+
     /// Leaves out the rows of the leaf that differ from one of its [`Self::points`].
     pub fn rows_at_points(&self, mut rows: RecordBatch) -> Result<RecordBatch> {
         for (column, value) in self.points() {

@@ -1,22 +1,33 @@
-//! Pieces that are sent after their statement was answered, so that they share a sync or become the commit (R11).
-//! Every read of their chunk by their transaction waits for them here.
+//! Buffered changes of single rows, which are sent after their statement was answered, mostly with the commit (R49).
+//! A read by their transaction takes its row from here, passes them, or waits until they are stored.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use arrow::array::RecordBatch;
+use arrow::compute::kernels::cmp::eq;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::Constraint;
 use meridian_proto::{ChunkId, Refusal, TransactionId, wire};
 use tokio::sync::{Notify, watch};
 
-/// Longest time for which a piece waits for its transaction's next statement. A new primary would refuse it meanwhile.
-const LINGER: Duration = Duration::from_millis(5);
+use super::coordinator::Piece;
+use super::local::{Fragment, PointRead};
+
+/// Longest time for which a change waits for its transaction's commit. A new primary would refuse it meanwhile.
+const LINGER: Duration = Duration::from_millis(100);
+/// Changes and bytes that a transaction buffers. Each of its reads compares them all, and one call must hold them.
+const CHANGES_MAX: usize = 32;
+const BYTES_MAX: usize = 256 << 10;
 
 /// The late pieces of a gateway's transactions, as far as they are not known to be stored.
 #[derive(Default)]
 pub(super) struct LatePieces(Mutex<HashMap<TransactionId, Vec<Arc<LatePiece>>>>);
 
 struct LatePiece {
-    chunk: ChunkId,
+    piece: Piece,
+    row: ChangedRow,
     /// `None` once it is sent or withdrawn.
     request: Mutex<Option<wire::WriteRequest>>,
     due: Notify,
@@ -24,18 +35,104 @@ struct LatePiece {
     is_stored: watch::Sender<Option<bool>>,
 }
 
+pub(super) struct ChangedRow {
+    /// Hash of the row's key, which all its versions share.
+    pub key: u64,
+    /// Positions of the columns of each plain unique key.
+    pub unique_keys: Vec<Vec<usize>>,
+    pub old: RecordBatch,
+    /// Without a row after a DELETE.
+    pub new: RecordBatch,
+}
+
 /// The right to send a late piece. If it is dropped without an answer, the piece counts as lost.
 pub(super) struct Sending(Arc<LatePiece>);
 
+impl ChangedRow {
+    pub fn new(table: &Table, key: u64, old: &RecordBatch, new: &RecordBatch) -> Self {
+        let positions = |constraint: &Constraint| {
+            constraint.key().filter(|key| key.is_plain())?;
+            constraint.columns.iter().map(|id| table.schema.position_of(*id)).collect()
+        };
+        Self {
+            key,
+            unique_keys: table.constraints.iter().filter_map(positions).collect(),
+            old: old.clone(),
+            new: new.clone(),
+        }
+    }
+
+    /// The key columns whose values the change keeps bit for bit.
+    pub fn kept_columns(&self) -> Vec<u32> {
+        let kept = self.unique_keys.iter().flatten().filter(|at| self.old.column(**at) == self.new.column(**at));
+        kept.map(|at| *at as u32).collect()
+    }
+
+    fn may_affect(&self, read: &PointRead<'_>) -> bool {
+        is_selected(&self.old, read) != Some(false) || is_selected(&self.new, read) != Some(false)
+    }
+
+    /// The new row, if the read names a whole key of it.
+    fn answer(&self, read: &PointRead<'_>) -> Option<RecordBatch> {
+        let is_named = |position: &usize| read.values.iter().any(|(named, _)| named == position);
+        let is_found = self.unique_keys.iter().any(|key| key.iter().all(is_named)) && is_selected(&self.new, read)?;
+        is_found.then(|| self.new.project(read.projection).ok())?
+    }
+}
+
+/// `None` if the row cannot be compared with the read's values.
+fn is_selected(row: &RecordBatch, read: &PointRead<'_>) -> Option<bool> {
+    for (position, value) in &read.values {
+        if eq(row.columns().get(*position)?, value).ok()?.true_count() == 0 {
+            return Some(false);
+        }
+    }
+    Some(true)
+}
+
 impl LatePieces {
-    pub fn add(&self, id: TransactionId, chunk: ChunkId, request: wire::WriteRequest) -> Sending {
+    pub fn add(&self, id: TransactionId, piece: Piece, row: ChangedRow, request: wire::WriteRequest) -> Sending {
         let (request, is_stored) = (Mutex::new(Some(request)), watch::Sender::new(None));
-        let piece = Arc::new(LatePiece { chunk, request, due: Notify::new(), is_stored });
+        let piece = Arc::new(LatePiece { piece, row, request, due: Notify::new(), is_stored });
         let mut all = self.lock();
         let own = all.entry(id).or_default();
         own.retain(|piece| *piece.is_stored.borrow() != Some(true));
         own.push(Arc::clone(&piece));
         Sending(piece)
+    }
+
+    pub fn is_full(&self, id: TransactionId) -> bool {
+        let own = self.of(id);
+        let bytes = own.iter().filter_map(|late| Some(late.request().as_ref()?.rows.len()));
+        own.len() >= CHANGES_MAX || bytes.sum::<usize>() >= BYTES_MAX
+    }
+
+    /// Returns the result of a scan if it is a buffered row. Otherwise waits for the changes that the scan must see.
+    pub async fn before_scan(
+        &self,
+        request: &wire::ScanRequest,
+        fragment: &dyn Fragment,
+    ) -> Result<Option<RecordBatch>, Refusal> {
+        let Some(id) = request.transaction.and_then(|own| own.try_into().ok()) else { return Ok(None) };
+        let mut needed = self.of(id);
+        needed.retain(|late| request.chunks.iter().any(|read| read.chunk == late.piece.chunk.0));
+        if let Some(last) = needed.last()
+            && request.change.is_none()
+            && let Some(read) = fragment.point_read()
+        {
+            // After an INSERT of its own, an old snapshot may see two rows with one key.
+            let has_other_writes = last.piece.number as usize + 1 != needed.len();
+            needed.retain(|late| late.row.may_affect(&read));
+            // Any later write of the row would have had this one sent.
+            if let [late] = &needed[..]
+                && !has_other_writes
+                && late.request().as_ref().is_some_and(|unsent| unsent.command < request.command)
+                && let Some(row) = late.row.answer(&read)
+            {
+                return Ok(Some(row));
+            }
+        }
+        self.wait_for(id, needed).await.map(|()| None)
     }
 
     /// Has all pieces of a transaction sent now.
@@ -45,7 +142,20 @@ impl LatePieces {
 
     /// Waits until a transaction's pieces in some chunks are stored.
     pub async fn wait(&self, id: TransactionId, is_needed: impl Fn(ChunkId) -> bool) -> Result<(), Refusal> {
-        for piece in self.of(id).into_iter().filter(|piece| is_needed(piece.chunk)) {
+        let mut needed = self.of(id);
+        needed.retain(|late| is_needed(late.piece.chunk));
+        self.wait_for(id, needed).await
+    }
+
+    /// Waits until the earlier changes of a row are stored. Changes of different rows may be logged in any order.
+    pub async fn wait_for_row(&self, id: TransactionId, chunk: ChunkId, key: u64) -> Result<(), Refusal> {
+        let mut needed = self.of(id);
+        needed.retain(|late| (late.piece.chunk, late.row.key) == (chunk, key));
+        self.wait_for(id, needed).await
+    }
+
+    async fn wait_for(&self, id: TransactionId, needed: Vec<Arc<LatePiece>>) -> Result<(), Refusal> {
+        for piece in needed {
             if piece.is_stored.borrow().is_none() {
                 self.hurry(id);
             }
@@ -60,9 +170,18 @@ impl LatePieces {
         self.of(id).iter().any(|piece| *piece.is_stored.borrow() == Some(false))
     }
 
-    /// Takes back the piece for a chunk, unless it is on its way.
-    pub fn withdraw(&self, id: TransactionId, chunk: ChunkId) -> Option<wire::WriteRequest> {
-        self.of(id).iter().filter(|piece| piece.chunk == chunk).find_map(|piece| piece.take())
+    /// Takes back the pieces that are not on their way.
+    pub fn withdraw(&self, id: TransactionId) -> Vec<(Piece, wire::WriteRequest)> {
+        let mut withdrawn = Vec::new();
+        if let Some(own) = self.lock().get_mut(&id) {
+            own.retain(|late| {
+                let Some(request) = late.request().take() else { return true };
+                withdrawn.push((late.piece, request));
+                late.due.notify_one();
+                false
+            });
+        }
+        withdrawn
     }
 
     pub fn forget(&self, id: TransactionId) {
@@ -79,17 +198,17 @@ impl LatePieces {
 }
 
 impl LatePiece {
-    fn take(&self) -> Option<wire::WriteRequest> {
-        self.request.lock().unwrap_or_else(PoisonError::into_inner).take()
+    fn request(&self) -> MutexGuard<'_, Option<wire::WriteRequest>> {
+        self.request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Sending {
-    /// Waits until the piece is due, and returns it.
-    pub async fn due(&self) -> Result<wire::WriteRequest, Refusal> {
+    /// Waits until the piece is due, and returns it; `None` if it was withdrawn.
+    pub async fn due(&self) -> Option<wire::WriteRequest> {
         // The end of the wait makes the piece due, too.
         let _ = tokio::time::timeout(LINGER, self.0.due.notified()).await;
-        self.0.take().ok_or_else(lost)
+        self.0.request().take()
     }
 
     pub fn note_stored(&self) {
@@ -116,23 +235,28 @@ mod tests {
 
     const ID: TransactionId = TransactionId { producer: ProducerId(1), sequence: Sequence(1) };
 
+    fn add(late: &LatePieces, chunk: u64) -> Sending {
+        let nothing = RecordBatch::new_empty(arrow::datatypes::Schema::empty().into());
+        let row = ChangedRow { key: 0, unique_keys: Vec::new(), old: nothing.clone(), new: nothing };
+        late.add(ID, Piece { chunk: ChunkId(chunk), number: 0, holder: None }, row, wire::WriteRequest::default())
+    }
+
     #[tokio::test]
     async fn a_piece_that_nobody_asks_for_is_due_after_its_time() {
         let (late, started) = (LatePieces::default(), tokio::time::Instant::now());
-        let sending = late.add(ID, ChunkId(1), wire::WriteRequest::default());
+        let sending = add(&late, 1);
         tokio::time::timeout(Duration::from_secs(60), sending.due()).await.unwrap().unwrap();
         assert!(started.elapsed() >= LINGER);
-        assert!(late.withdraw(ID, ChunkId(1)).is_none());
+        assert!(late.withdraw(ID).is_empty());
     }
 
     #[tokio::test]
     async fn a_read_waits_for_the_piece_of_its_chunk_and_fails_with_it() {
         let late = LatePieces::default();
-        let [kept, lost] = [1, 2].map(|chunk| late.add(ID, ChunkId(chunk), wire::WriteRequest::default()));
+        let [kept, lost] = [1, 2].map(|chunk| add(&late, chunk));
         let read = |chunk| late.wait(ID, move |of| of == ChunkId(chunk)).now_or_never().map(|read| read.is_ok());
         assert_eq!([read(1), read(2), read(3)], [None, None, Some(true)]);
         assert!(kept.due().now_or_never().is_some(), "a read makes the pieces due");
-        assert!(late.withdraw(ID, ChunkId(1)).is_none());
         kept.note_stored();
         drop(kept);
         assert!(!late.has_lost(ID));

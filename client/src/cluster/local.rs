@@ -4,7 +4,7 @@
 use std::any::Any;
 use std::sync::{Arc, Weak};
 
-use arrow::array::RecordBatch;
+use arrow::array::{ArrayRef, RecordBatch, Scalar};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use meridian_proto::{CatalogVersion, Refusal, Ts, wire};
@@ -41,6 +41,18 @@ pub trait Fragment: Send + Sync {
     fn object(&self) -> Option<PlanObject>;
 
     fn encoded(&self) -> Result<Bytes, Refusal>;
+
+    /// The read that the fragment amounts to, if it only selects rows by their values.
+    fn point_read(&self) -> Option<PointRead<'_>> {
+        None
+    }
+}
+
+/// A read of the rows that have given values.
+pub struct PointRead<'a> {
+    /// Values by the positions of their columns in the table.
+    pub values: Vec<(usize, Scalar<ArrayRef>)>,
+    pub projection: &'a [usize],
 }
 
 /// Weak, so that a node can shut down while callers still know it.

@@ -2,7 +2,7 @@
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::SchemaRef;
-use futures::TryStreamExt;
+use futures::{TryStreamExt, stream};
 use meridian_proto::rows::decode_rows;
 use meridian_proto::{NodeId, Refusal, wire};
 
@@ -33,8 +33,9 @@ impl Cluster {
         fragment: &dyn Fragment,
         schema: &SchemaRef,
     ) -> Result<ScanStream, Refusal> {
-        if let Some(own) = request.transaction.and_then(|own| own.try_into().ok()) {
-            self.late.wait(own, |chunk| request.chunks.iter().any(|read| read.chunk == chunk.0)).await?;
+        if let Some(row) = self.late.before_scan(&request, fragment).await? {
+            let source = Source::Local(Box::pin(stream::iter([Ok(ScanPart::Rows(row))])));
+            return Ok(ScanStream { cluster: self.clone(), node, schema: SchemaRef::clone(schema), source, bytes: 0 });
         }
         let encoded = |request| fragment.encoded().map(|plan| wire::ScanRequest { plan: plan.to_vec(), ..request });
         let source = match self.local(node) {

@@ -63,8 +63,11 @@ impl Parts {
 
     /// The cells that have no chunk yet.
     pub(super) fn missing_cells(&self, table: &Table, view: &CatalogView) -> Vec<Cell> {
-        let cells = self.cells.iter().map(|(slot, range, _)| Cell { table: table.id, slot: *slot, start: range.start });
-        cells.filter(|cell| view.chunk_at(*cell).is_none()).collect()
+        self.cells(table).filter(|cell| view.chunk_at(*cell).is_none()).collect()
+    }
+
+    pub(super) fn cells(&self, table: &Table) -> impl Iterator<Item = Cell> {
+        self.cells.iter().map(|(slot, range, _)| Cell { table: table.id, slot: *slot, start: range.start })
     }
 
     fn add(&mut self, row: u32, hashes: impl Iterator<Item = u64>, time: TimeUs, table: &Table) {

@@ -3,10 +3,11 @@
 //! are told.
 
 mod allocation;
-mod bundles;
 
 mod change;
 mod locks;
+
+mod bundles;
 
 mod lock_rounds;
 mod unique;
@@ -16,6 +17,9 @@ mod floor;
 mod single;
 mod turns;
 mod workspace;
+
+mod commit;
+mod group_commit;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -37,9 +41,9 @@ use tokio::time::Instant;
 use tracing::debug;
 pub use workspace::OwnWorkspace;
 
-use self::ending::{abort_all, resolve_all, safer_than_holder};
+use self::ending::{abort_all, resolve_all};
 use super::chunk_limit::NewCells;
-use super::coordinator::{Coordinator, Decide, End, Piece};
+use super::coordinator::{Coordinator, Decide, Piece};
 use super::data::SendError;
 use super::open::OpenTransactions;
 use super::view::CatalogView;
@@ -79,6 +83,7 @@ struct Inner {
     producer: ProducerId,
     open: OpenTransactions,
     turns: turns::KeptTurns,
+    groups: group_commit::CommitGroups,
 }
 
 /// Why a transaction is not known to be committed.
@@ -118,6 +123,12 @@ pub struct Transaction {
     in_flight: Arc<Semaphore>,
     /// Whether a piece was sent after its statement was answered.
     has_late: bool,
+    /// The last write batches, which the commit sends.
+    unsent: Vec<bundles::EncodedWrite>,
+    /// The row that the last read has locked, and the snapshot since which that row is unchanged.
+    locked_by_read: Option<(ChunkId, u64, Ts)>,
+    /// The transaction's place among the running commits of its table, behind which others form a group.
+    commit_slot: Option<OwnedSemaphorePermit>,
     /// The first refusal of a piece. After it the transaction can only be aborted.
     failed: Option<Refusal>,
     /// The decision holder that gets renewals, until it has decided.
@@ -141,6 +152,7 @@ impl Transactions {
             producer,
             open: OpenTransactions::default(),
             turns: turns::KeptTurns::default(),
+            groups: group_commit::CommitGroups::default(),
         });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(renew(Arc::downgrade(&inner)));
@@ -163,6 +175,9 @@ impl Transactions {
             pieces: JoinSet::new(),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_KIB)),
             has_late: false,
+            unsent: Vec::new(),
+            locked_by_read: None,
+            commit_slot: None,
             failed: None,
             holder: None,
             held: locks::Held::default(),
@@ -181,6 +196,7 @@ async fn renew(inner: Weak<Inner>) {
         // The wait for a node that does not answer is part of the pause, so the other nodes' renewals stay on time.
         tokio::time::sleep_until(deadline).await;
         let Some(inner) = inner.upgrade() else { return };
+        inner.groups.forget_idle();
         let view = inner.cluster.catalog.current();
         let mut by_node: BTreeMap<NodeId, Vec<wire::Transaction>> = BTreeMap::new();
         for (sequence, holder) in inner.open.undecided() {
@@ -252,14 +268,13 @@ impl Transaction {
             self.core.note_snapshot(stamp.snapshot);
             self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += batch.num_rows());
             let parts = self.locate(table, &batch, stamp.version).await?;
-            self.start_pieces(parts, table.schema.version, stamp).await?;
+            self.start_pieces(change::ChunkWrite::inserts(parts), table.schema.version, stamp).await?;
             self.collect_finished()?;
         }
         Ok(rows)
     }
 
-    /// Writes the last rows of an autocommit statement. If the statement has no other rows and these lie in one chunk,
-    /// they are committed in one phase; otherwise they are staged. [`Self::commit`] must follow.
+    /// Takes the transaction's last rows, and may commit them already. [`Self::commit`] must follow.
     pub async fn finish_insert(
         &mut self,
         table: &Arc<Table>,
@@ -267,27 +282,15 @@ impl Transaction {
         stamp: StatementStamp,
     ) -> Result<u64, Refusal> {
         self.check_failed()?;
-        if self.core.has_writes() || batch.num_rows() == 0 {
-            return self.insert(table, batch, stamp).await;
+        if batch.num_rows() == 0 {
+            return Ok(0);
         }
-        self.core.note_snapshot(stamp.snapshot);
-        let rows = batch.num_rows() as u64;
-        let mut parts = self.locate(table, &batch, stamp.version).await?;
-        if let [(chunk, _)] = parts[..]
-            && self.relies_only_on(chunk)
-            && let Some((_, part)) = parts.pop()
-        {
-            self.confirm_old_locks().await?;
-            let piece = self.core.only(chunk);
-            let mut request = self.inner.piece_request(self.id, piece, &part.rows, table.schema.version, stamp)?;
-            request.has_locks = self.has_locks_in(chunk);
-            request.unique_keys = self.keys_to_check(chunk, false);
-            return self.send_in_one_phase(chunk, request).await.map(|()| rows);
+        let grouped = self.commit_in_group(table, &batch, stamp).await;
+        match grouped.inspect_err(|refusal| self.failed = Some(refusal.clone()))? {
+            Some(commit) => self.core.committed_at_once(commit),
+            None => self.write_last(table, &batch, stamp).await?,
         }
-        self.start_pieces(parts, table.schema.version, stamp).await?;
-        self.start_traces().await?;
-        self.settle().await?;
-        Ok(rows)
+        Ok(batch.num_rows() as u64)
     }
 
     /// Waits until everything sent is durable.
@@ -297,60 +300,16 @@ impl Transaction {
     }
 
     async fn join_pieces(&mut self) {
+        if !self.unsent.is_empty() {
+            let unsent = std::mem::take(&mut self.unsent);
+            self.start_encoded(unsent);
+        }
         if self.has_late {
             self.inner.cluster.late.hurry(self.id);
         }
         while let Some(joined) = self.pieces.join_next().await {
             self.note(joined);
         }
-    }
-
-    /// Commits. `None`: there was nothing to commit.
-    pub async fn commit(mut self) -> Result<Option<Ts>, CommitError> {
-        if let Err(refusal) = self.commit_late_piece().await.and(self.settle().await) {
-            let unknown = matches!(refusal, Refusal::OutcomeUnknown(_)) && !self.core.has_writes();
-            self.abort().await;
-            return Err(if unknown { CommitError::Unknown(refusal) } else { CommitError::Aborted(refusal) });
-        }
-        if let Err(refusal) = self.raise_floor().await {
-            self.abort().await;
-            return Err(CommitError::Aborted(refusal));
-        }
-        if let Err(refusal) = self.confirm_locks().await {
-            self.abort().await;
-            return Err(CommitError::Aborted(refusal));
-        }
-        match self.core.end() {
-            End::Nothing => {
-                self.finish().await;
-                Ok(None)
-            }
-            End::Committed(commit) => {
-                self.finish().await;
-                Ok(Some(commit))
-            }
-            End::Decide(decide) => {
-                let commit = self.ask_for_commit(&decide).await?;
-                let safer = safer_than_holder(&self.inner.cluster.catalog.current(), &decide);
-                self.ended = true;
-                self.inner.open.forget_holder(self.id.sequence.0);
-                let held = std::mem::take(&mut self.held);
-                self.hand_on(decide, commit, held).await;
-                if commit == Ts(0) {
-                    return Err(CommitError::Aborted(Refusal::Aborted("by its decision holder".to_owned())));
-                }
-                self.inner.resolve_now(self.id, &safer, commit).await.map_err(CommitError::Unknown)?;
-                Ok(Some(commit))
-            }
-        }
-    }
-
-    /// The decision may stand even if this future is dropped. A later abort then learns it from the holder.
-    async fn ask_for_commit(&mut self, decide: &Decide) -> Result<Ts, CommitError> {
-        self.may_be_committed = true;
-        let decided = self.inner.decide(self.id, decide, true, Patience::statement()).await;
-        self.may_be_committed = !matches!(decided, Err(CommitError::Aborted(Refusal::NodeDown(_))));
-        decided
     }
 
     /// Aborts and waits for the holder's answer while its node is up. The rest is done in the background.
@@ -393,38 +352,6 @@ impl Transaction {
 
     fn check_failed(&self) -> Result<(), Refusal> {
         self.failed.clone().map_or(Ok(()), Err)
-    }
-
-    async fn start_piece(
-        &mut self,
-        piece: Piece,
-        rows: RecordBatch,
-        gone: Option<change::Gone>,
-        schema_version: SchemaVersion,
-        stamp: StatementStamp,
-    ) -> Result<(), Refusal> {
-        if self.has_late {
-            // A piece may delete the rows of an earlier one without reading them.
-            self.inner.cluster.late.wait(self.id, |chunk| chunk == piece.chunk).await?;
-        }
-        let permit = self.room_for(rows.get_array_memory_size()).await?;
-        self.note_piece(piece, stamp);
-        let (inner, id, has_locks) = (Arc::clone(&self.inner), self.id, self.has_locks_in(piece.chunk));
-        let unique_keys = self.keys_to_check(piece.chunk, true);
-        self.pieces.spawn(async move {
-            let response = match inner.piece_request(id, piece, &rows, schema_version, stamp) {
-                Ok(mut request) => {
-                    (request.has_locks, request.unique_keys) = (has_locks, unique_keys);
-                    change::add_gone(&mut request, gone);
-                    drop(rows);
-                    inner.send_piece(piece, request).await
-                }
-                Err(refusal) => Err(refusal),
-            };
-            drop(permit);
-            vec![(piece.chunk, response.map(|response| Ts(response.max_read)))]
-        });
-        Ok(())
     }
 
     fn note_piece(&mut self, piece: Piece, stamp: StatementStamp) {
@@ -490,6 +417,14 @@ impl Transaction {
     /// # Errors
     /// After an error the transaction can only be aborted.
     pub async fn undo(&mut self, from: CommandId) -> Result<(), Refusal> {
+        // A statement that is repeated before it has written leaves the earlier changes in the buffer.
+        if self.has_late
+            && self.failed.is_none()
+            && self.last_command < Some(from)
+            && !self.inner.cluster.late.has_lost(self.id)
+        {
+            return Ok(());
+        }
         self.join_pieces().await;
         if self.has_late && self.inner.cluster.late.has_lost(self.id) {
             return Err(self.failed.insert(late::lost()).clone());
@@ -539,12 +474,25 @@ impl Inner {
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> Result<wire::WriteRequest, Refusal> {
+        Ok(wire::WriteRequest {
+            rows: encode_rows(rows)?,
+            ..self.request_without_rows(id, piece, schema_version, stamp)
+        })
+    }
+
+    fn request_without_rows(
+        &self,
+        id: TransactionId,
+        piece: Piece,
+        schema_version: SchemaVersion,
+        stamp: StatementStamp,
+    ) -> wire::WriteRequest {
         let mode = match piece.holder {
             None => wire::write_request::Mode::OnePhase(wire::OnePhase::default()),
             Some(holder) => wire::write_request::Mode::Stage(wire::Stage { holder: holder.0 }),
         };
         let marks = self.open.marks(Instant::now());
-        Ok(wire::WriteRequest {
+        wire::WriteRequest {
             wire_version: WIRE_VERSION,
             catalog_version: stamp.version.0,
             chunk: None,
@@ -556,13 +504,8 @@ impl Inner {
             snapshot: stamp.snapshot.0,
             schema_version: schema_version.0,
             mode: Some(mode),
-            rows: encode_rows(rows)?,
-            deleted: None,
-            unique_keys: Vec::new(),
-            has_locks: false,
-            portion: None,
-            lock: None,
-        })
+            ..wire::WriteRequest::default()
+        }
     }
 
     /// Sends a piece until it is applied. All attempts carry the same identity, so it is applied once (R10).
@@ -599,20 +542,8 @@ impl Inner {
         commit: bool,
         patience: Patience,
     ) -> Result<Ts, CommitError> {
-        let request = wire::DecideRequest {
-            wire_version: WIRE_VERSION,
-            catalog_version: 0,
-            holder: None,
-            transaction: Some(wire_transaction(id)),
-            commit,
-            max_read: decide.floor.0,
-            participants: decide.participants.iter().map(|chunk| chunk.0).collect(),
-            pieces: decide.pieces,
-        };
         let attempt = |route: Route, deadline| {
-            let mut request = request.clone();
-            request.holder = Some(route.chunk);
-            request.catalog_version = route.version.0;
+            let request = decide_request(id, route, decide, commit);
             async move { self.cluster.decide(route.node, request, deadline).await }
         };
         let result = self.until(decide.holder, patience, attempt).await;
@@ -704,6 +635,11 @@ impl Patience {
         Self { deadline: Instant::now() + WRITE_TIMEOUT, outlasts_nodes: false }
     }
 
+    /// For a last question after a client has waited its time.
+    fn brief() -> Self {
+        Self { deadline: Instant::now() + RENEW_EVERY, outlasts_nodes: false }
+    }
+
     /// For a call that no client waits for. Stages stay undecided until it succeeds, so it is repeated for longer.
     fn background() -> Self {
         Self { deadline: Instant::now() + RESOLVE_TIMEOUT, outlasts_nodes: true }
@@ -746,6 +682,19 @@ fn is_surely_not_there(refusal: &Refusal) -> bool {
             | Refusal::DiskFull(_)
             | Refusal::Statement { .. }
     )
+}
+
+fn decide_request(id: TransactionId, route: Route, decide: &Decide, commit: bool) -> wire::DecideRequest {
+    wire::DecideRequest {
+        wire_version: WIRE_VERSION,
+        catalog_version: route.version.0,
+        holder: Some(route.chunk),
+        transaction: Some(wire_transaction(id)),
+        commit,
+        max_read: decide.floor.0,
+        participants: decide.participants.iter().map(|chunk| chunk.0).collect(),
+        pieces: decide.pieces,
+    }
 }
 
 fn resolve_request(id: TransactionId, route: Route, commit: Ts) -> wire::ResolveRequest {

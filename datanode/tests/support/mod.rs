@@ -232,6 +232,7 @@ impl Lab {
             has_locks: false,
             portion: None,
             lock: None,
+            kept_columns: Vec::new(),
         }
     }
 
@@ -263,6 +264,7 @@ impl Lab {
             query: 1,
             is_measured: false,
             change: None,
+            lock: None,
         }
     }
 

@@ -9,22 +9,27 @@ use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::Result;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::physical_expr::PhysicalExpr;
-use datafusion::physical_expr::expressions::Column;
+use datafusion::logical_expr::Operator;
+use datafusion::physical_expr::expressions::{BinaryExpr, Column};
+use datafusion::physical_expr::{PhysicalExpr, split_conjunction};
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
-use futures::{StreamExt, TryStreamExt, future};
+use futures::{StreamExt, TryStreamExt, future, stream};
+use meridian_client::cluster::Transaction;
 use meridian_fragment::{ChunkScanExec, operator_methods};
 use meridian_proto::constraint::Constraint;
 
 use crate::remote_scan::RemoteScanExec;
+use crate::source::{ClusterSource, PlannedFragment};
 
 type Expression = Arc<dyn PhysicalExpr>;
 
 #[derive(Clone, Debug)]
 pub struct KeyedExec {
     scan: Arc<dyn ExecutionPlan>,
+    /// The rows of the scan, if it has run already.
+    scanned: Option<Vec<RecordBatch>>,
     predicate: Expression,
     /// The projections above the filter, the lowest first.
     projections: Vec<(Vec<Expression>, SchemaRef)>,
@@ -49,7 +54,13 @@ impl KeyedExec {
         let read = scan.schema();
         let column = |at: &usize| Arc::new(Column::new(read.field(*at).name(), *at)) as Expression;
         let projections = filter.projection().iter().map(|kept| (kept.iter().map(column).collect(), filter.schema()));
-        Self { scan, predicate, projections: projections.collect(), properties: Arc::clone(filter.properties()) }
+        Self {
+            scan,
+            scanned: None,
+            predicate,
+            projections: projections.collect(),
+            properties: Arc::clone(filter.properties()),
+        }
     }
 
     /// Also takes the place of `projection`, with the values of one statement.
@@ -58,6 +69,27 @@ impl KeyedExec {
         let mut projected = Self { properties: Arc::clone(projection.properties()), ..self.clone() };
         projected.projections.push((values, projection.schema()));
         projected
+    }
+
+    /// Runs the scan now, and has its shard lock the row (R49). Returns the plan over that row. `None` if the read has
+    /// failed, or if a further condition could reject the row, which must then stay unlocked.
+    pub async fn with_locked_row(&self, source: &ClusterSource, writes: &mut Transaction, ticket: u64) -> Option<Self> {
+        let scan = self.scan.downcast_ref::<RemoteScanExec>()?;
+        let (leaf, target) = (scan.fragment().downcast_ref::<ChunkScanExec>()?, scan.targets().targets.first()?);
+        if !self.has_only_points(leaf) || !source.shares_fragments(target) {
+            return None;
+        }
+        let fragment = PlannedFragment::new(Arc::clone(scan.fragment()));
+        let rows = writes.read_and_lock(source.request(target), &fragment, &scan.schema(), ticket).await?;
+        Some(Self { scanned: Some(rows), ..self.clone() })
+    }
+
+    fn has_only_points(&self, leaf: &ChunkScanExec) -> bool {
+        let conditions = split_conjunction(&self.predicate);
+        let is_equality = |condition: &Expression| {
+            condition.downcast_ref::<BinaryExpr>().is_some_and(|binary| *binary.op() == Operator::Eq)
+        };
+        conditions.len() == leaf.points().count() && conditions.into_iter().all(is_equality)
     }
 
     /// `None` if no row passes. Values are computed only for those that do.
@@ -95,8 +127,11 @@ impl ExecutionPlan for KeyedExec {
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let keyed = self.clone();
-        let rows =
-            self.scan.execute(partition, context)?.try_filter_map(move |rows| future::ready(keyed.finish(&rows)));
+        let scanned = match self.scanned.clone() {
+            Some(rows) => stream::iter(rows).map(Ok).boxed(),
+            None => self.scan.execute(partition, context)?.boxed(),
+        };
+        let rows = scanned.try_filter_map(move |rows| future::ready(keyed.finish(&rows)));
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows.boxed())))
     }
 }

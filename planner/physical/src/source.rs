@@ -17,10 +17,11 @@ use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use meridian_client::cluster::local::PointRead;
 use meridian_client::cluster::scan::with_schema;
 use meridian_client::cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStream};
 use meridian_fragment::{
-    BARE_VERSION, EachSlotExec, SharedFragment, encode, encode_bare, finishes_slots, fragment_version,
+    BARE_VERSION, ChunkScanExec, EachSlotExec, SharedFragment, encode, encode_bare, finishes_slots, fragment_version,
 };
 use meridian_fragment::{BroadcastHashJoinExec, FirstRowsExec, FirstRowsMode, TreeWalk};
 use meridian_planner_base::errors::external;
@@ -83,6 +84,11 @@ fn holds_all_groups(node: &Arc<dyn ExecutionPlan>) -> bool {
 }
 
 impl Fragment for PlannedFragment {
+    fn point_read(&self) -> Option<PointRead<'_>> {
+        let leaf = self.plan.downcast_ref::<ChunkScanExec>()?;
+        Some(PointRead { values: leaf.point_values()?, projection: leaf.projection() })
+    }
+
     fn object(&self) -> Option<PlanObject> {
         SharedFragment::of(&self.plan).map(|shared| Arc::new(shared) as PlanObject)
     }
@@ -285,6 +291,7 @@ impl ClusterSource {
             query: stamp.query,
             is_measured: false,
             change: None,
+            lock: None,
         }
     }
 }

@@ -26,6 +26,7 @@ use meridian_planner_logical::row_expressions::constant_of;
 use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::joins::{Options, has_joins, prepare};
+use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::operators::Texts;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp};
 use meridian_planner_physical::survey::Surveyor;
@@ -247,6 +248,9 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         let PlannedQuery { columns, plan, locks_rows, .. } = self.plan_or_fill(query, parameters, cancel).await?;
+        if !plan.is::<KeyedExec>() {
+            self.dml().flush_changes().await?;
+        }
         if locks_rows {
             return Box::pin(self.dml().run_query(query, parameters, cancel)).await;
         }

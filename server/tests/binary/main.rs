@@ -18,6 +18,7 @@ mod cli;
 mod clients;
 mod code;
 mod common;
+mod commits;
 mod compatibility;
 mod complexity;
 mod compression;

@@ -7,24 +7,27 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use futures::future::join_all;
+use meridian_proto::rows::encode_rows;
 use meridian_proto::{ChunkId, NodeId, Refusal, SchemaVersion, TransactionId, Ts, wire};
 
+use super::change::{ChunkWrite, Gone, add_gone};
 use super::{Inner, Patience, Route, Staged, StatementStamp, Transaction, resolve_request, route};
 use crate::cluster::coordinator::Piece;
 use crate::cluster::data::SendError;
-use crate::cluster::split::CellRows;
 
 /// Memory of the rows from which a piece travels alone. Its call then costs little beside its rows.
-const ALONE_BYTES: usize = 128 << 10;
+pub(super) const ALONE_BYTES: usize = 128 << 10;
 /// Memory of a bundle's rows. The next bundle is encoded while the node works on this one.
 const BUNDLE_BYTES_MAX: usize = 2 << 20;
-/// Chunks of a bundle: half of the requests that a shard has at a time.
-const BUNDLE_CHUNKS_MAX: usize = 512;
+/// Chunks of a bundle, which a shard appends without a pause.
+pub(super) const BUNDLE_CHUNKS_MAX: usize = 512;
+
+pub(super) type EncodedWrite = (Piece, wire::WriteRequest);
 
 /// Pieces for one node that were not sent yet.
 #[derive(Default)]
 struct Bundle {
-    parts: Vec<(ChunkId, Route, RecordBatch)>,
+    writes: Vec<ChunkWrite>,
     bytes: usize,
 }
 
@@ -32,31 +35,46 @@ impl Transaction {
     /// Sends one piece to each of the chunks.
     pub(super) async fn start_pieces(
         &mut self,
-        parts: Vec<(ChunkId, CellRows)>,
+        writes: Vec<ChunkWrite>,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
-        let (view, mut bundles) = (self.inner.cluster.catalog.current(), BTreeMap::<NodeId, Bundle>::new());
-        for (chunk, CellRows { rows, .. }) in parts {
-            let bytes = rows.get_array_memory_size();
-            // The first piece makes its chunk the holder, whichever bundle is sent first.
-            let is_bundled = bytes < ALONE_BYTES && !self.has_late && self.core.has_writes();
-            let Some(to) = route(&view, chunk).ok().filter(|_| is_bundled) else {
-                let piece = self.core.stage(chunk);
-                self.start_piece(piece, rows, None, schema_version, stamp).await?;
-                continue;
-            };
-            let bundle = bundles.entry(to.node).or_default();
-            bundle.parts.push((chunk, to, rows));
-            bundle.bytes += bytes;
-            if bundle.bytes >= BUNDLE_BYTES_MAX || bundle.parts.len() == BUNDLE_CHUNKS_MAX {
-                self.start_bundle(std::mem::take(bundle), schema_version, stamp).await?;
-            }
+        if self.has_late {
+            // A piece may delete the rows of an earlier one without reading them.
+            self.inner.cluster.late.wait(self.id, |chunk| writes.iter().any(|write| write.chunk == chunk)).await?;
         }
-        for bundle in bundles.into_values().filter(|bundle| !bundle.parts.is_empty()) {
+        for bundle in self.bundle(writes) {
             self.start_bundle(bundle, schema_version, stamp).await?;
         }
         Ok(())
+    }
+
+    /// The first write stays first, since it may make its chunk the holder.
+    fn bundle(&self, writes: Vec<ChunkWrite>) -> Vec<Bundle> {
+        let (view, mut bundles) = (self.inner.cluster.catalog.current(), Vec::<Bundle>::new());
+        let mut open = BTreeMap::<NodeId, usize>::new();
+        for write in writes {
+            let bytes = write.rows.get_array_memory_size()
+                + match &write.gone {
+                    Some(Gone::Named(rows)) => rows.hashes.len(),
+                    _ => 0,
+                };
+            let Some(to) = route(&view, write.chunk).ok().filter(|_| bytes < ALONE_BYTES) else {
+                bundles.push(Bundle { writes: vec![write], bytes });
+                continue;
+            };
+            let position = *open.entry(to.node).or_insert_with(|| {
+                bundles.push(Bundle::default());
+                bundles.len() - 1
+            });
+            let bundle = &mut bundles[position];
+            bundle.writes.push(write);
+            bundle.bytes += bytes;
+            if bundle.bytes >= BUNDLE_BYTES_MAX || bundle.writes.len() == BUNDLE_CHUNKS_MAX {
+                open.remove(&to.node);
+            }
+        }
+        bundles
     }
 
     async fn start_bundle(
@@ -66,40 +84,93 @@ impl Transaction {
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
         let permit = self.room_for(bundle.bytes).await?;
-        let mut pieces = Vec::with_capacity(bundle.parts.len());
-        for (chunk, to, rows) in bundle.parts {
-            let piece = self.core.stage(chunk);
-            self.note_piece(piece, stamp);
-            pieces.push((piece, to, rows, self.has_locks_in(chunk), self.keys_to_check(chunk, true)));
-        }
-        let (inner, id) = (Arc::clone(&self.inner), self.id);
+        let (inner, first) = (Arc::clone(&self.inner), bundle.writes[0].chunk);
+        let staged = self.stage_writes(bundle.writes, schema_version, stamp);
         self.pieces.spawn(async move {
-            let (_permit, node, first) = (permit, pieces[0].1.node, pieces[0].0.chunk);
-            let encode = |(piece, to, rows, has_locks, unique_keys): (Piece, Route, RecordBatch, bool, _)| {
-                let request = inner.piece_request(id, piece, &rows, schema_version, stamp)?;
-                let catalog_version = request.catalog_version.max(to.version.0);
-                Ok((
-                    piece,
-                    wire::WriteRequest { chunk: Some(to.chunk), catalog_version, has_locks, unique_keys, ..request },
-                ))
-            };
-            match pieces.into_iter().map(encode).collect() {
-                Ok(requests) => inner.send_bundle(node, requests).await,
-                // No piece was sent, so the commit would not find them. This refusal allows only an abort.
-                Err::<_, Refusal>(refusal) => vec![(first, Err(Refusal::Aborted(refusal.to_string())))],
+            let _permit = permit;
+            match encode_writes(staged) {
+                Ok(writes) => inner.send_bundle(writes).await,
+                Err(refusal) => vec![(first, Err(refusal))],
             }
         });
         Ok(())
     }
+
+    /// Makes the writes pieces of the transaction. Their requests lack only the rows.
+    pub(super) fn stage_writes(
+        &mut self,
+        writes: Vec<ChunkWrite>,
+        schema_version: SchemaVersion,
+        stamp: StatementStamp,
+    ) -> Vec<(EncodedWrite, RecordBatch)> {
+        let stage = |ChunkWrite { chunk, rows, gone }| {
+            let piece = self.core.stage(chunk);
+            self.note_piece(piece, stamp);
+            let mut request = self.inner.request_without_rows(self.id, piece, schema_version, stamp);
+            (request.has_locks, request.unique_keys) = (self.has_locks_in(chunk), self.keys_to_check(chunk, true));
+            add_gone(&mut request, gone);
+            ((piece, request), rows)
+        };
+        writes.into_iter().map(stage).collect()
+    }
+
+    /// Sends small pieces, with one call to each node.
+    pub(super) fn start_encoded(&mut self, writes: Vec<EncodedWrite>) {
+        let (view, mut by_node) = (self.inner.cluster.catalog.current(), BTreeMap::<_, Vec<_>>::new());
+        for (piece, request) in writes {
+            by_node.entry(route(&view, piece.chunk).ok().map(|to| to.node)).or_default().push((piece, request));
+        }
+        for writes in by_node.into_values() {
+            let inner = Arc::clone(&self.inner);
+            self.pieces.spawn(async move { inner.send_bundle(writes).await });
+        }
+    }
+}
+
+/// After an error no piece is sent, so the commit would not find them. The refusal allows only an abort.
+pub(super) fn encode_writes(staged: Vec<(EncodedWrite, RecordBatch)>) -> Result<Vec<EncodedWrite>, Refusal> {
+    let encode = |((piece, request), rows): (EncodedWrite, RecordBatch)| match encode_rows(&rows) {
+        Ok(rows) => Ok((piece, wire::WriteRequest { rows, ..request })),
+        Err(error) => Err(Refusal::Aborted(error.to_string())),
+    };
+    staged.into_iter().map(encode).collect()
 }
 
 impl Inner {
-    async fn send_bundle(&self, node: NodeId, requests: Vec<(Piece, wire::WriteRequest)>) -> Vec<Staged> {
-        let (patience, writes) = (Patience::statement(), requests.iter().map(|(_, write)| write.clone()).collect());
-        let call = self.cluster.write_many(node, wire::WriteManyRequest { writes }, patience.deadline);
-        let mut answer = self.cluster.at_primary(node, requests[0].0.chunk, call).await.ok();
-        let (mut ends, mut again) = (Vec::with_capacity(requests.len()), Vec::new());
-        for (position, (piece, request)) in (0..).zip(requests) {
+    async fn send_bundle(&self, writes: Vec<EncodedWrite>) -> Vec<Staged> {
+        let patience = Patience::statement();
+        let answer = if writes.len() > 1 { self.try_bundle(&writes, None, patience).await.ok() } else { None };
+        self.finish_bundle(writes, answer, patience).await
+    }
+
+    /// Sends pieces of one node once.
+    pub(super) async fn try_bundle(
+        &self,
+        writes: &[EncodedWrite],
+        decide: Option<wire::DecideRequest>,
+        patience: Patience,
+    ) -> Result<wire::WriteManyResponse, SendError> {
+        let (view, first) = (self.cluster.catalog.current(), writes[0].0.chunk);
+        let route_to = |chunk| route(&view, chunk).map_err(|refusal| SendError { refusal, sent: false });
+        let mut request = wire::WriteManyRequest { writes: Vec::with_capacity(writes.len()), decide };
+        for (piece, write) in writes {
+            let to = route_to(piece.chunk)?;
+            let catalog_version = write.catalog_version.max(to.version.0);
+            request.writes.push(wire::WriteRequest { chunk: Some(to.chunk), catalog_version, ..write.clone() });
+        }
+        let node = route_to(first)?.node;
+        self.cluster.at_primary(node, first, self.cluster.write_many(node, request, patience.deadline)).await
+    }
+
+    /// Repeats the pieces that the answer to their bundle leaves open.
+    pub(super) async fn finish_bundle(
+        &self,
+        writes: Vec<EncodedWrite>,
+        mut answer: Option<wire::WriteManyResponse>,
+        patience: Patience,
+    ) -> Vec<Staged> {
+        let (mut ends, mut again) = (Vec::with_capacity(writes.len()), Vec::new());
+        for (position, (piece, request)) in (0..).zip(writes) {
             let told = answer.as_mut().map(|answer| (answer.refusals.remove(&position), Ts(answer.max_read)));
             match told.map(|(refusal, max_read)| (refusal.map(Refusal::try_from), max_read)) {
                 Some((None, max_read)) => ends.push((piece.chunk, Ok(max_read))),
@@ -121,26 +192,32 @@ impl Inner {
         by_node.values().flat_map(|chunks| chunks.chunks(BUNDLE_CHUNKS_MAX)).map(<[_]>::to_vec).collect()
     }
 
+    /// Tells a group of [`Self::by_node`] an outcome in one call. Returns the chunks that have not logged it.
+    pub(super) async fn try_resolve_bundle(
+        &self,
+        id: TransactionId,
+        chunks: Vec<ChunkId>,
+        commit: Ts,
+        is_deferred: bool,
+    ) -> Vec<ChunkId> {
+        let view = self.cluster.catalog.current();
+        let routes: Result<Vec<Route>, _> = chunks.iter().map(|chunk| route(&view, *chunk)).collect();
+        let Ok(routes @ [first, ..]) = routes.as_deref() else { return chunks };
+        let resolves = routes.iter().map(|to| resolve_request(id, *to, commit)).collect();
+        let request = wire::ResolveManyRequest { resolves, is_deferred };
+        let call = self.cluster.resolve_many(first.node, request, Patience::statement().deadline);
+        let Ok(answer) = self.cluster.at_primary(first.node, chunks[0], call).await else { return chunks };
+        answer.refused.iter().filter_map(|position| chunks.get(*position as usize).copied()).collect()
+    }
+
     /// Tells a group of [`Self::by_node`] an outcome. Returns the chunks that could not be told.
     pub(super) async fn resolve_bundle(
         &self,
         id: TransactionId,
-        mut chunks: Vec<ChunkId>,
+        chunks: Vec<ChunkId>,
         commit: Ts,
     ) -> Vec<(ChunkId, SendError)> {
-        let view = self.cluster.catalog.current();
-        let routes: Result<Vec<Route>, _> = chunks.iter().map(|chunk| route(&view, *chunk)).collect();
-        if let Ok(routes @ [first, _, ..]) = routes.as_deref() {
-            let resolves = routes.iter().map(|to| resolve_request(id, *to, commit)).collect();
-            let call = self.cluster.resolve_many(
-                first.node,
-                wire::ResolveManyRequest { resolves },
-                Patience::statement().deadline,
-            );
-            if let Ok(answer) = self.cluster.at_primary(first.node, chunks[0], call).await {
-                chunks = answer.refused.iter().filter_map(|position| chunks.get(*position as usize).copied()).collect();
-            }
-        }
+        let chunks = if chunks.len() > 1 { self.try_resolve_bundle(id, chunks, commit, false).await } else { chunks };
         let singly =
             chunks.into_iter().map(|chunk| async move { Some((chunk, self.resolve(id, chunk, commit).await.err()?)) });
         join_all(singly).await.into_iter().flatten().collect()

@@ -10,6 +10,7 @@ use meridian_proto::row_hash::{numbers_of_times, row_hashes};
 use meridian_proto::{ChunkId, Refusal, wire};
 
 use super::{StatementStamp, Transaction};
+use crate::cluster::split::CellRows;
 
 /// Size at which new rows are cut into several pieces. A shard takes 64 MiB at once, and rows differ in length.
 const PIECE_BYTES: usize = 16 << 20;
@@ -26,6 +27,19 @@ pub(super) enum Gone {
     Named(wire::DeletedRows),
     /// A portion at the chunk's primary, which has the new rows, too.
     Portion(u64),
+}
+
+/// One write batch, before it is numbered and encoded.
+pub(super) struct ChunkWrite {
+    pub chunk: ChunkId,
+    pub rows: RecordBatch,
+    pub gone: Option<Gone>,
+}
+
+impl ChunkWrite {
+    pub fn inserts(parts: Vec<(ChunkId, CellRows)>) -> Vec<Self> {
+        parts.into_iter().map(|(chunk, part)| Self { chunk, rows: part.rows, gone: None }).collect()
+    }
 }
 
 impl Part {
@@ -76,12 +90,12 @@ impl Transaction {
             return Ok(());
         }
         self.core.note_snapshot(stamp.snapshot);
+        let mut writes = Vec::new();
         for (chunk, cell) in self.locate(table, gone, stamp.version).await? {
-            let named = Gone::Named(deleted_rows(table, &cell.rows)?);
-            let (piece, nothing) = (self.core.stage(chunk), RecordBatch::new_empty(table.schema.arrow()));
-            self.start_piece(piece, nothing, Some(named), table.schema.version, stamp).await?;
+            let gone = Some(Gone::Named(deleted_rows(table, &cell.rows)?));
+            writes.push(ChunkWrite { chunk, rows: RecordBatch::new_empty(table.schema.arrow()), gone });
         }
-        Ok(())
+        self.start_pieces(writes, table.schema.version, stamp).await
     }
 
     /// Like [`Self::change`], for rows that the primaries hold. The portions must be locked, and of different chunks.
@@ -135,15 +149,15 @@ impl Transaction {
         let columns = schema.fields().iter().map(|field| arrow::array::new_empty_array(field.data_type())).collect();
         let nothing = RecordBatch::try_new_with_options(schema, columns, &options);
         let nothing = nothing.map_err(|error| Refusal::Protocol(error.to_string()))?;
+        let mut writes = Vec::with_capacity(parts.len());
         for (chunk, part) in parts {
             let mut rows = part.come.unwrap_or_else(|| nothing.clone());
             let piece_rows = rows.num_rows().div_ceil(rows.get_array_memory_size() / PIECE_BYTES + 1);
             while rows.num_rows() > piece_rows {
-                let piece = self.core.stage(chunk);
-                self.start_piece(piece, rows.slice(0, piece_rows), None, table.schema.version, stamp).await?;
+                writes.push(ChunkWrite { chunk, rows: rows.slice(0, piece_rows), gone: None });
                 rows = rows.slice(piece_rows, rows.num_rows() - piece_rows);
             }
-            if is_only_chunk && !self.core.has_writes() && self.relies_only_on(chunk) {
+            if is_only_chunk && writes.is_empty() && !self.core.has_writes() && self.relies_only_on(chunk) {
                 self.confirm_old_locks().await?;
                 let piece = self.core.only(chunk);
                 let mut request = self.inner.piece_request(self.id, piece, &rows, table.schema.version, stamp)?;
@@ -151,9 +165,9 @@ impl Transaction {
                 add_gone(&mut request, part.gone);
                 return self.send_in_one_phase(chunk, request).await;
             }
-            let piece = self.core.stage(chunk);
-            self.start_piece(piece, rows, part.gone, table.schema.version, stamp).await?;
+            writes.push(ChunkWrite { chunk, rows, gone: part.gone });
         }
+        self.start_pieces(writes, table.schema.version, stamp).await?;
         self.settle().await
     }
 }

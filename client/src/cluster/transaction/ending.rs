@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::{ChunkId, Refusal, TransactionId, Ts};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -27,9 +28,27 @@ pub(super) fn safer_than_holder(view: &CatalogView, decide: &Decide) -> Vec<Chun
 /// Tells the participants what the holder decided. The transaction is settled when all of them have logged it.
 pub(super) async fn resolve_all(inner: Arc<Inner>, id: TransactionId, decide: Decide, commit: Ts, held: locks::Held) {
     // R10: the low-water mark stays below this transaction while a participant may still ask for its outcome.
-    if tell_participants(&inner, id, &decide, commit, held).await {
+    if tell_deferred(&inner, id, &decide, commit, &held).await
+        || tell_participants(&inner, id, &decide, commit, held).await
+    {
         inner.settle(id);
     }
+}
+
+/// Tells each node a commit in one call, which releases its locks at once and causes no sync (R48). Returns whether
+/// that has reached all participants.
+async fn tell_deferred(inner: &Inner, id: TransactionId, decide: &Decide, commit: Ts, held: &locks::Held) -> bool {
+    let view = inner.cluster.catalog.current();
+    if commit == Ts(0) || view.cluster_version() < ClusterVersion::SECOND {
+        return false;
+    }
+    let bundles = inner.by_node(decide.participants.iter().copied().filter(|chunk| *chunk != decide.holder));
+    let nodes = bundles.iter().filter_map(|chunks| Some(view.chunk(chunks[0])?.primary)).collect();
+    let told = join_all(bundles.into_iter().map(|chunks| inner.try_resolve_bundle(id, chunks, commit, true)));
+    let (untold, ()) =
+        join(tokio::time::timeout(UNLOCK_AFTER, told), locks::unlock_now(inner, id, held.outside_of(&nodes, &view)))
+            .await;
+    untold.is_ok_and(|untold| untold.iter().all(Vec::is_empty))
 }
 
 /// Returns whether all participants have logged the outcome. The locks are released then, so that waiting transactions

@@ -16,6 +16,7 @@ use tracing::debug;
 use super::{Inner, Patience, Route, StatementStamp, Transaction, WRITE_TIMEOUT, change, wire_transaction};
 use crate::cluster::coordinator::End;
 use crate::cluster::data::is_dead;
+use crate::cluster::view::CatalogView;
 
 /// Longest time for which a data node waits for a lock before it answers. The gateway then asks again.
 const WAIT_AT_NODE: Duration = Duration::from_secs(5);
@@ -73,6 +74,19 @@ pub(super) struct Held {
     pub round: u64,
     /// Keys that the transaction's writes lock and check themselves.
     pub unique_keys: Vec<wire::LockedKey>,
+}
+
+impl Held {
+    pub fn is_empty(&self) -> bool {
+        self.asked.is_empty() && self.nodes.is_empty()
+    }
+
+    /// The locks on all other nodes than these, for their release.
+    pub fn outside_of(&self, nodes: &BTreeSet<NodeId>, view: &CatalogView) -> Self {
+        let primaries = self.asked.iter().filter_map(|chunk| view.chunk(*chunk)).map(|chunk| chunk.primary);
+        let others = self.nodes.iter().copied().chain(primaries).filter(|node| !nodes.contains(node));
+        Self { nodes: others.collect(), ..Self::default() }
+    }
 }
 
 impl Transaction {
@@ -253,9 +267,9 @@ impl Transaction {
             let Some(table) = view.chunk(chunk).and_then(|chunk| view.stored_table(chunk.table)) else { continue };
             let command = self.last_command.unwrap_or(CommandId(0));
             let stamp = StatementStamp { snapshot: Ts(0), version: view.version(), command };
-            let (piece, nothing) = (self.core.stage(chunk), RecordBatch::new_empty(table.schema.arrow()));
+            let trace = change::ChunkWrite { chunk, rows: RecordBatch::new_empty(table.schema.arrow()), gone: None };
             self.held.traced.insert(chunk);
-            self.start_piece(piece, nothing, None, table.schema.version, stamp).await?;
+            self.start_pieces(vec![trace], table.schema.version, stamp).await?;
         }
         Ok(())
     }

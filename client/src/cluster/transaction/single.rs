@@ -1,13 +1,15 @@
-//! The short ways of a change of one row: locked and committed by one call, or sent late (R11).
+//! The short ways of a change of one row: locked and committed by one call, or locked by its read and buffered (R49).
 
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
 use meridian_proto::catalog::Table;
 use meridian_proto::{ChunkId, Refusal, Ts, wire};
 
-use super::{Lock, StatementStamp, Transaction};
-use crate::cluster::coordinator::Coordinator;
+use super::{Lock, LockWait, StatementStamp, Transaction, route};
+use crate::cluster::late::ChangedRow;
+use crate::cluster::local::{Fragment, ScanPart};
 
 /// The change of a row that stays in its chunk.
 pub struct SingleChange<'a> {
@@ -15,6 +17,7 @@ pub struct SingleChange<'a> {
     pub chunk: ChunkId,
     /// The locks of the old row, which name it as `unchanged`.
     pub lock: Lock,
+    pub gone: &'a RecordBatch,
     /// The new row, or none.
     pub come: &'a RecordBatch,
     pub stamp: StatementStamp,
@@ -24,13 +27,14 @@ impl Transaction {
     /// Locks, writes and commits the only change of a transaction. [`Self::commit`] must follow. Returns false if
     /// nothing was done, since another transaction has one of the locks.
     pub async fn change_at_once(&mut self, change: &SingleChange<'_>) -> Result<bool, Refusal> {
-        let SingleChange { table, chunk, ref lock, come, stamp } = *change;
+        let SingleChange { table, chunk, ref lock, gone, come, stamp } = *change;
         self.check_failed()?;
         if self.core.has_writes() || self.relies_on_locks() {
             return Ok(false);
         }
         let mut request =
             self.inner.piece_request(self.id, self.core.only(chunk), come, table.schema.version, stamp)?;
+        request.kept_columns = ChangedRow::new(table, lock.row_key, gone, come).kept_columns();
         let mut lock = self.lock_request(chunk, lock.clone(), stamp.snapshot);
         (request.deleted, request.lock) = (lock.rows.take(), Some(lock));
         match self.send_in_one_phase(chunk, request).await {
@@ -42,43 +46,83 @@ impl Transaction {
         }
     }
 
-    /// Stages a change whose locks the transaction holds, and does not wait for it. Reads of its chunk do, and so does
-    /// [`Self::settle`]. If it is refused, the transaction can only be aborted.
-    pub fn change_late(&mut self, change: SingleChange<'_>) -> Result<(), Refusal> {
-        let SingleChange { table, chunk, lock, come, stamp } = change;
-        self.check_failed()?;
-        self.core.note_snapshot(stamp.snapshot);
-        let piece = self.core.stage(chunk);
-        self.note_piece(piece, stamp);
-        let request = self.inner.piece_request(self.id, piece, come, table.schema.version, stamp)?;
-        let request = wire::WriteRequest { deleted: lock.unchanged, has_locks: true, ..request };
-        let (inner, sending) = (Arc::clone(&self.inner), self.inner.cluster.late.add(self.id, chunk, request));
-        self.has_late = true;
-        self.pieces.spawn(async move {
-            let response = async { inner.send_piece(piece, sending.due().await?).await }.await;
-            vec![(chunk, response.inspect(|_| sending.note_stored()).map(|response| Ts(response.max_read)))]
-        });
-        self.collect_finished()
+    /// Runs a read of one whole row by its key, and locks the row if it is free. [`Self::lock_single`] must follow.
+    /// `None` after any failure, which the ordinary read retries or reports.
+    pub async fn read_and_lock(
+        &mut self,
+        mut request: wire::ScanRequest,
+        fragment: &dyn Fragment,
+        schema: &SchemaRef,
+        ticket: u64,
+    ) -> Option<Vec<RecordBatch>> {
+        let (inner, snapshot) = (Arc::clone(&self.inner), Ts(request.snapshot));
+        let chunk = ChunkId(request.chunks.first()?.chunk);
+        let to = route(&inner.cluster.catalog.current(), chunk).ok().filter(|to| request.chunks == [to.chunk])?;
+        let mut lock = self.lock_request(chunk, Lock { ticket, ..Lock::default() }, snapshot);
+        lock.chunk = Some(to.chunk);
+        request.lock = Some(lock.clone());
+        self.note_asked(chunk);
+        let read = async {
+            let mut parts = inner.cluster.scan(to.node, request, fragment, schema).await?;
+            let (mut rows, mut locked) = (Vec::new(), None);
+            while let Some(part) = parts.next().await? {
+                match part {
+                    ScanPart::Rows(batch) => rows.push(batch),
+                    ScanPart::Statistics(statistics) => locked = statistics.locked_row,
+                    ScanPart::Round(_) => {}
+                }
+            }
+            Ok((rows, locked))
+        };
+        let (rows, locked) = inner.cluster.read_at_primary(to.node, chunk, Box::pin(read)).await.ok()?;
+        if let Some(hash) = locked {
+            lock.exclusive = hash.to_le_bytes().to_vec();
+            self.note_granted(chunk, &lock, to);
+            inner.turns.note(ticket, chunk, false);
+        }
+        self.locked_by_read = locked.map(|hash| (chunk, hash, snapshot));
+        Some(rows)
     }
 
-    /// Whether any piece was sent late.
+    /// Takes the locks of a change, unless its read has.
+    pub async fn lock_single(&mut self, change: &SingleChange<'_>, wait: LockWait) -> Result<(), Refusal> {
+        let SingleChange { chunk, ref lock, stamp, .. } = *change;
+        if let [hash] = lock.exclusive[..]
+            && self.locked_by_read.take() == Some((chunk, hash, stamp.snapshot))
+        {
+            return Ok(());
+        }
+        self.lock(chunk, lock.clone(), stamp.snapshot, wait).await.map(drop)
+    }
+
+    /// Buffers a change whose locks the transaction holds. If it is refused later, the transaction can only be aborted.
+    pub async fn change_late(&mut self, change: SingleChange<'_>) -> Result<(), Refusal> {
+        let SingleChange { table, chunk, lock, gone, come, stamp } = change;
+        self.check_failed()?;
+        self.inner.cluster.late.wait_for_row(self.id, chunk, lock.row_key).await?;
+        self.core.note_snapshot(stamp.snapshot);
+        let (piece, row) = (self.core.stage(chunk), ChangedRow::new(table, lock.row_key, gone, come));
+        self.note_piece(piece, stamp);
+        let request = self.inner.piece_request(self.id, piece, come, table.schema.version, stamp)?;
+        let request = wire::WriteRequest {
+            deleted: lock.unchanged,
+            has_locks: true,
+            kept_columns: row.kept_columns(),
+            ..request
+        };
+        let (inner, sending) = (Arc::clone(&self.inner), self.inner.cluster.late.add(self.id, piece, row, request));
+        self.has_late = true;
+        self.pieces.spawn(async move {
+            let Some(request) = sending.due().await else { return Vec::new() };
+            let response = Box::pin(inner.send_piece(piece, request)).await;
+            vec![(chunk, response.inspect(|_| sending.note_stored()).map(|response| Ts(response.max_read)))]
+        });
+        if self.inner.cluster.late.is_full(self.id) { self.settle().await } else { self.collect_finished() }
+    }
+
+    /// Whether any change was buffered.
     #[must_use]
     pub fn has_late_pieces(&self) -> bool {
         self.has_late
-    }
-
-    /// Commits in one phase if the transaction's only piece is still waiting to be sent.
-    pub(super) async fn commit_late_piece(&mut self) -> Result<(), Refusal> {
-        let Some(chunk) = self.core.lone_stage().filter(|chunk| self.failed.is_none() && self.relies_only_on(*chunk))
-        else {
-            return Ok(());
-        };
-        let Some(request) = self.inner.cluster.late.withdraw(self.id, chunk) else { return Ok(()) };
-        self.core = Coordinator::default();
-        self.inner.open.forget_holder(self.id.sequence.0);
-        self.pieces.abort_all();
-        self.pieces.detach_all();
-        self.confirm_old_locks().await?;
-        self.send_in_one_phase(chunk, request).await
     }
 }

@@ -117,6 +117,7 @@ impl Cluster {
                     pass(ms / 20).await;
                 }
             }
+            Fault::LaggingViews if ms % 2 == 0 => self.depose_holder(gateway, chunk).await,
             Fault::LaggingViews => {
                 let links = [(node, META), (META, node), (META, network.pick(&NODES))];
                 self.break_links(&links, Link::Cut, 300 + ms).await;
@@ -165,6 +166,21 @@ impl Cluster {
         self.move_chunk(chunk, &wanted.iter().copied().filter(|other| *other != node).collect::<Vec<_>>());
         self.break_links(&[(META, node)], Link::Slow(400), 300).await;
         self.move_chunk(chunk, &wanted);
+    }
+
+    /// Has a transaction decided after a failover of its holder, which the old primary and a participant miss.
+    async fn depose_holder(&self, gateway: NodeId, holder: ChunkId) {
+        let (gateway, participant) = (self.gateway(gateway), self.any_chunk());
+        let [deposed, lagging] = [holder, participant].map(|chunk| self.set_of(chunk).primary);
+        Rc::clone(&gateway.member.process).spawn(async move {
+            let mut transaction = gateway.begin();
+            let is_written =
+                transaction.run(holder, Insert).await.is_ok() && transaction.run(participant, Insert).await.is_ok();
+            pass(500).await;
+            // The snapshot brings the new route.
+            let _ = transaction.decide(is_written && gateway.snapshot().await.is_ok()).await;
+        });
+        self.break_links(&[(deposed, META), (META, deposed), (META, lagging)], Link::Cut, 800).await;
     }
 
     async fn break_links(&self, links: &[(NodeId, NodeId)], link: Link, ms: u64) {

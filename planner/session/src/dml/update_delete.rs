@@ -4,6 +4,7 @@
 mod shippable;
 pub(crate) mod broadcast;
 mod pushed;
+mod locking_read;
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -132,17 +133,20 @@ impl WriteExecutor<'_> {
         &mut self,
         change: &BoundChange,
         context: &WriteContext<'_>,
-        found: SearchPlan,
+        mut found: SearchPlan,
         mut snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<Outcome>), SqlError> {
         let WriteContext { catalog, cancel, .. } = *context;
         let table = &change.table;
         let is_single = found.query.is::<KeyedExec>() && !self.is_firing();
+        // A trigger may set any column.
+        let touches_keys = touches_keys(change, &self.planning_in(context)) || catalog.has_triggers(table.id);
+        if is_single && !touches_keys {
+            Box::pin(self.read_and_lock(&mut found, &snapshot, cancel)).await?;
+        }
         let mut search = self.start_search(change, context, found).await?;
         let mut twins = self.twins_to_count(&search, &mut snapshot);
         let twins_memory = search.memory.new_empty();
-        // A trigger may set any column.
-        let touches_keys = touches_keys(change, &self.planning_in(context)) || catalog.has_triggers(table.id);
         let follows = touches_keys && has_references(table, catalog);
         // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
         let is_whole = change.returning.is_some()

@@ -1,5 +1,5 @@
 //! The change of one row that was read by its key. Its locks take one call, which is the write itself if the statement
-//! is its whole transaction. In a longer transaction the statement waits for no disk (R11).
+//! is its whole transaction. In a longer transaction the statement waits for no disk (R49).
 
 use std::sync::Arc;
 
@@ -30,11 +30,11 @@ impl ConstraintChecker {
         self.check_not_pending(table, gone)?;
         let (chunk, _) = self.writes.by_chunk(table, gone, snapshot.version).await?[0];
         let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
-        let change = SingleChange { table, chunk, lock, come, stamp };
+        let change = SingleChange { table, chunk, lock, gone, come, stamp };
         if !(is_all && self.writes.change_at_once(&change).await?) {
-            cancellable(&self.cancel, self.writes.lock(chunk, change.lock.clone(), snapshot.ts, self.wait)).await?;
+            cancellable(&self.cancel, self.writes.lock_single(&change, self.wait)).await?;
             match !is_all && self.may_write_late && self.definitions_stand(snapshot).await? {
-                true => self.writes.change_late(change)?,
+                true => self.writes.change_late(change).await?,
                 false => self.writes.change(table, gone, come, stamp, is_all).await?,
             }
         }

@@ -67,14 +67,16 @@ pub(crate) struct Inserts {
 }
 
 impl WriteExecutor<'_> {
-    /// Whether an INSERT looks like the start of a batch: it has parameters, or follows another one.
+    /// Whether an INSERT looks like the start of a batch: it has parameters, or follows another one. One that
+    /// follows buffered changes waits for the commit with them (R49).
     pub(crate) fn may_begin_run(&mut self, insert: &Insert, parameters: &[ScalarValue]) -> bool {
         let is_free = |open: &&mut OpenTransaction| open.extent() != Extent::Statement && open.pinned().is_none();
         let Some(open) = self.session.transaction.as_mut().filter(is_free) else {
             return false;
         };
         let follows = std::mem::replace(&mut open.inserts_mut().has_inserted, true);
-        (follows || !parameters.is_empty()) && values_for_run(insert).is_some()
+        let is_buffering = open.writes_mut().as_ref().is_some_and(|writes| writes.has_late_pieces());
+        (follows || is_buffering || !parameters.is_empty()) && values_for_run(insert).is_some()
     }
 
     /// `batch` has the rows of the first statement.
@@ -148,19 +150,25 @@ impl WriteExecutor<'_> {
                     }
                 }
             }
-            Statement::Change(_) => open.inserts_mut().has_inserted = false,
+            Statement::Change(_) | Statement::Query(_) => open.inserts_mut().has_inserted = false,
             _ => {
                 open.inserts_mut().has_inserted = false;
-                // Such a statement may alter or seal a chunk, which would then refuse its late piece.
-                if let Some(writes) = open.writes_mut().as_mut().filter(|writes| writes.has_late_pieces()) {
-                    writes.settle().await?;
-                }
+                self.flush_changes().await?;
             }
         }
         if self.session.open_mut()?.inserts().run.is_some() {
             Box::pin(self.end_run(false)).await?;
         }
         Ok(None)
+    }
+
+    /// Stores the buffered changes before a statement that may alter or seal a chunk, which would then refuse them.
+    pub(crate) async fn flush_changes(&mut self) -> Result<(), SqlError> {
+        let writes = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut());
+        if let Some(writes) = writes.filter(|writes| writes.has_late_pieces()) {
+            writes.settle().await?;
+        }
+        Ok(())
     }
 
     /// Whether [`Self::insert_bound`] is worth a try.
@@ -308,6 +316,9 @@ impl WriteExecutor<'_> {
         };
         run.gather()?;
         self.send_held(&mut run.writer, is_last).await?;
+        if is_last {
+            return Ok(());
+        }
         self.finish(run.writer).await.map(drop)
     }
 }

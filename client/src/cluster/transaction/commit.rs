@@ -1,0 +1,175 @@
+//! The commit of a transaction without DDL. Its unsent write batches go out first, to all nodes at once. Those for the
+//! holder's shard are kept back, and share one call and one sync with the commit record (R47).
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::rows::batch_bytes;
+use meridian_proto::{ChunkId, Refusal, Ts};
+
+use super::bundles::{ALONE_BYTES, BUNDLE_CHUNKS_MAX, EncodedWrite, encode_writes};
+use super::change::ChunkWrite;
+use super::ending::safer_than_holder;
+use super::{CommitError, Patience, StatementStamp, Transaction, decide_request, route};
+use crate::cluster::coordinator::{Coordinator, Decide, End};
+use crate::cluster::data::is_dead;
+use crate::cluster::view::CatalogView;
+
+impl Transaction {
+    /// Commits. `None`: there was nothing to commit.
+    pub async fn commit(mut self) -> Result<Option<Ts>, CommitError> {
+        let last = match Box::pin(self.prepare_commit()).await {
+            Ok(last) => last,
+            Err(refusal) => return Err(Box::pin(self.fail_commit(refusal)).await),
+        };
+        if let Some((decide, commit)) = Box::pin(self.decide_with_writes(last)).await {
+            return self.finish_commit(decide, commit).await;
+        }
+        if let Err(refusal) = self.check_failed() {
+            // R25: the lost call may have committed. Only the holder's abort makes "not applied" sure.
+            let Some(decide) = self.core.abort().filter(|_| self.may_be_committed) else {
+                return Err(Box::pin(self.fail_commit(refusal)).await);
+            };
+            return match self.inner.decide(self.id, &decide, false, Patience::brief()).await {
+                Ok(Ts(0)) => self.finish_commit(decide, Ts(0)).await.map_err(|_| CommitError::Aborted(refusal)),
+                Ok(commit) => self.finish_commit(decide, commit).await,
+                Err(_) => Err(CommitError::Unknown(refusal)),
+            };
+        }
+        let commit = match self.core.end() {
+            End::Nothing => None,
+            End::Committed(commit) => Some(commit),
+            End::Decide(decide) => {
+                let commit = self.ask_for_commit(&decide).await?;
+                return self.finish_commit(decide, commit).await;
+            }
+        };
+        self.finish().await;
+        Ok(commit)
+    }
+
+    /// Writes the transaction's last rows. Small batches are left to the commit, unless one phase is enough.
+    pub(super) async fn write_last(
+        &mut self,
+        table: &Arc<Table>,
+        batch: &RecordBatch,
+        stamp: StatementStamp,
+    ) -> Result<(), Refusal> {
+        self.core.note_snapshot(stamp.snapshot);
+        self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += batch.num_rows());
+        let writes = ChunkWrite::inserts(self.locate(table, batch, stamp.version).await?);
+        if let [ChunkWrite { chunk, ref rows, .. }] = writes[..]
+            && !self.core.has_writes()
+            && self.relies_only_on(chunk)
+        {
+            self.confirm_old_locks().await?;
+            let mut request =
+                self.inner.piece_request(self.id, self.core.only(chunk), rows, table.schema.version, stamp)?;
+            (request.has_locks, request.unique_keys) = (self.has_locks_in(chunk), self.keys_to_check(chunk, false));
+            return self.send_in_one_phase(chunk, request).await;
+        }
+        // All shards work on a large batch at the same time.
+        if writes.len() > BUNDLE_CHUNKS_MAX || batch_bytes(batch) > ALONE_BYTES {
+            return self.start_pieces(writes, table.schema.version, stamp).await;
+        }
+        let encoded = encode_writes(self.stage_writes(writes, table.schema.version, stamp));
+        self.unsent.extend(encoded.inspect_err(|refusal| self.failed = Some(refusal.clone()))?);
+        Ok(())
+    }
+
+    /// Does everything that must precede the decision. Returns the write batches that are to travel with it.
+    async fn prepare_commit(&mut self) -> Result<Vec<EncodedWrite>, Refusal> {
+        self.check_failed()?;
+        let Some(holder) = self.holder else { return self.confirm_locks().await.map(|()| Vec::new()) };
+        let mut unsent = if self.has_late { self.inner.cluster.late.withdraw(self.id) } else { Vec::new() };
+        unsent.append(&mut self.unsent);
+        if self.core.lone_stage().is_some()
+            && self.relies_only_on(holder)
+            && let Some((_, request)) = unsent.pop()
+        {
+            self.core = Coordinator::default();
+            self.inner.open.forget_holder(self.id.sequence.0);
+            self.confirm_old_locks().await?;
+            return self.send_in_one_phase(holder, request).await.map(|()| Vec::new());
+        }
+        let view = self.inner.cluster.catalog.current();
+        let (last, earlier) = unsent.into_iter().partition(|(piece, _)| shares_sync(&view, piece.chunk, holder));
+        self.start_encoded(earlier);
+        self.start_traces().await?;
+        self.settle().await?;
+        self.confirm_old_locks().await?;
+        self.raise_floor().await?;
+        Ok(last)
+    }
+
+    /// Returns the decision, with the participants that lack it. `None`: the writes are only stored, or have failed.
+    async fn decide_with_writes(&mut self, writes: Vec<EncodedWrite>) -> Option<(Decide, Ts)> {
+        if writes.is_empty() {
+            return None;
+        }
+        let End::Decide(mut decide) = self.core.end_with(writes.len()) else { return None };
+        let to = route(&self.inner.cluster.catalog.current(), decide.holder).ok();
+        let (request, patience) = (to.map(|to| decide_request(self.id, to, &decide, true)), Patience::statement());
+        self.may_be_committed = true;
+        let answer = self.inner.try_bundle(&writes, request, patience).await;
+        if let Some(decided) = answer.as_ref().ok().and_then(|answer| answer.decided) {
+            decide
+                .participants
+                .retain(|chunk| *chunk == decide.holder || writes.iter().all(|(piece, _)| piece.chunk != *chunk));
+            return Some((decide, Ts(decided.commit)));
+        }
+        self.may_be_committed = answer.as_ref().map_or_else(|error| error.sent, |answer| answer.is_in_doubt);
+        let ends = self.inner.finish_bundle(writes, answer.ok(), patience).await;
+        self.note(Ok(ends));
+        None
+    }
+
+    /// The decision may stand even if this future is dropped. A later abort then learns it from the holder.
+    pub(super) async fn ask_for_commit(&mut self, decide: &Decide) -> Result<Ts, CommitError> {
+        let was_asked = std::mem::replace(&mut self.may_be_committed, true);
+        match self.inner.decide(self.id, decide, true, Patience::statement()).await {
+            Err(CommitError::Aborted(refusal)) if was_asked => Err(CommitError::Unknown(refusal)),
+            decided => {
+                self.may_be_committed = !matches!(decided, Err(CommitError::Aborted(Refusal::NodeDown(_))));
+                decided
+            }
+        }
+    }
+
+    async fn finish_commit(&mut self, decide: Decide, commit: Ts) -> Result<Option<Ts>, CommitError> {
+        let safer = safer_than_holder(&self.inner.cluster.catalog.current(), &decide);
+        self.ended = true;
+        self.inner.open.forget_holder(self.id.sequence.0);
+        let held = std::mem::take(&mut self.held);
+        self.hand_on(decide, commit, held).await;
+        if commit == Ts(0) {
+            return Err(CommitError::Aborted(Refusal::Aborted("by its decision holder".to_owned())));
+        }
+        if !safer.is_empty() {
+            self.inner.resolve_now(self.id, &safer, commit).await.map_err(CommitError::Unknown)?;
+        }
+        Ok(Some(commit))
+    }
+
+    /// Aborts a transaction that has no commit record. After a timeout that is left to the background.
+    async fn fail_commit(self, refusal: Refusal) -> CommitError {
+        let was_one_phase = !self.core.has_writes();
+        if !refusal.is_routing() {
+            self.abort().await;
+        }
+        match refusal {
+            Refusal::OutcomeUnknown(_) if was_one_phase => CommitError::Unknown(refusal),
+            refusal => CommitError::Aborted(refusal),
+        }
+    }
+}
+
+/// Whether a write to the chunk can precede the holder's commit record in one sync. The shard checks this again.
+fn shares_sync(view: &CatalogView, chunk: ChunkId, holder: ChunkId) -> bool {
+    let Some((chunk, holder)) = view.chunk(chunk).zip(view.chunk(holder)) else { return false };
+    let shard = |chunk: &Chunk| (chunk.primary, view.shard_on(chunk, chunk.primary));
+    let shares_wal = || !chunk.is_replicated() && !holder.is_replicated() && shard(chunk) == shard(holder);
+    // A call to a dead node would turn a sure failure into an unknown outcome.
+    !is_dead(view, holder.primary) && (chunk.id == holder.id || shares_wal())
+}

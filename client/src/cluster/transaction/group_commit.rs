@@ -1,0 +1,157 @@
+//! Group commit at the gateway: small concurrent inserts into a table share one transaction, and so its calls, write
+//! intents and commit record (R50). An insert that finds a free slot waits for no other.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use meridian_proto::catalog::Table;
+use meridian_proto::rows::batch_bytes;
+use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, SchemaVersion, TableId, Ts};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use super::{StatementStamp, Transaction, Transactions};
+use crate::cluster::split::Parts;
+
+/// Commits of one queue that run at a time: one is being synced while the next one travels.
+const SLOTS: usize = 2;
+/// Longest wait of a group for a slot, so that commits that hang hold back no others.
+const SLOT_WAIT: Duration = Duration::from_millis(50);
+/// Size of an insert that may join a group. The rows of a larger one cost more than its commit.
+const MEMBER_BYTES_MAX: usize = 32 << 10;
+/// Inserts of a group: 512 x 32 KiB = 16 MiB, a quarter of the longest write.
+const MEMBERS_MAX: usize = 512;
+
+#[derive(Default)]
+pub(super) struct CommitGroups(Mutex<HashMap<QueueKey, CommitQueue>>);
+
+struct CommitQueue {
+    slots: Arc<Semaphore>,
+    waiting: Vec<Member>,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct QueueKey {
+    table: TableId,
+    versions: (CatalogVersion, SchemaVersion),
+    checks_keys: bool,
+    destination: Destination,
+}
+
+/// A group needs no node and no second phase that any of its members could do without.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Destination {
+    Chunk(ChunkId),
+    Primaries(BTreeSet<NodeId>),
+}
+
+struct Member {
+    rows: RecordBatch,
+    snapshot: Ts,
+    answer: oneshot::Sender<GroupAnswer>,
+}
+
+/// The group's commit timestamp; `None` if it was surely not applied, so that each member tries alone.
+type GroupAnswer = Result<Option<Ts>, Refusal>;
+
+enum Place {
+    Alone(Option<OwnedSemaphorePermit>),
+    /// The group's first member gets the slots, and starts the group.
+    InGroup(oneshot::Receiver<GroupAnswer>, Option<Arc<Semaphore>>),
+}
+
+impl Transaction {
+    /// Commits the rows together with others, if the transaction has done nothing else and would have to queue.
+    pub(super) async fn commit_in_group(
+        &mut self,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        stamp: StatementStamp,
+    ) -> GroupAnswer {
+        let Some(key) = self.queue_key(table, rows, stamp) else { return Ok(None) };
+        let (answer, slots) = match self.inner.groups.enter(key.clone(), rows, stamp.snapshot) {
+            Place::InGroup(answer, slots) => (answer, slots),
+            Place::Alone(slot) => {
+                self.commit_slot = slot;
+                return Ok(None);
+            }
+        };
+        if let Some(slots) = slots {
+            let mut group = Transactions { inner: Arc::clone(&self.inner), scope: None }.begin();
+            group.held.unique_keys.clone_from(&self.held.unique_keys);
+            // The group goes on if this session ends.
+            tokio::spawn(group.run_group(key, slots, Arc::clone(table), stamp));
+        }
+        answer.await.unwrap_or_else(|_| Err(Refusal::OutcomeUnknown("the node is stopping".to_owned())))
+    }
+
+    fn queue_key(&self, table: &Table, rows: &RecordBatch, stamp: StatementStamp) -> Option<QueueKey> {
+        if self.core.has_writes() || !self.held.is_empty() || batch_bytes(rows) > MEMBER_BYTES_MAX {
+            return None;
+        }
+        let (view, parts) = (self.inner.cluster.catalog.current(), Parts::try_new(table, rows).ok()?);
+        // New chunks count against the limit of their own statement.
+        let chunks: Vec<_> = parts.cells(table).map(|cell| view.chunk_at(cell)).collect::<Option<_>>()?;
+        let destination = match &chunks[..] {
+            [chunk] => Destination::Chunk(chunk.id),
+            chunks => Destination::Primaries(chunks.iter().map(|chunk| chunk.primary).collect()),
+        };
+        let checks_keys = !self.held.unique_keys.is_empty();
+        Some(QueueKey { table: table.id, versions: (stamp.version, table.schema.version), checks_keys, destination })
+    }
+
+    async fn run_group(mut self, key: QueueKey, slots: Arc<Semaphore>, table: Arc<Table>, stamp: StatementStamp) {
+        self.commit_slot = tokio::time::timeout(SLOT_WAIT, slots.acquire_owned()).await.ok().and_then(Result::ok);
+        let mut members = self.inner.groups.take(&key);
+        members.retain(|member| !member.answer.is_closed());
+        let answer = match self.commit_members(&members, &table, stamp).await {
+            // A member would meet the same nodes again, after the same wait.
+            Err(refusal @ (Refusal::OutcomeUnknown(_) | Refusal::NodeDown(_))) => Err(refusal),
+            Err(refusal) if members.len() == 1 => Err(refusal),
+            committed => Ok(committed.ok().flatten()),
+        };
+        for member in members {
+            // The send fails when the session is gone.
+            let _ = member.answer.send(answer.clone());
+        }
+    }
+
+    async fn commit_members(mut self, members: &[Member], table: &Arc<Table>, stamp: StatementStamp) -> GroupAnswer {
+        let Some(snapshot) = members.iter().map(|member| member.snapshot).max() else { return Ok(None) };
+        let Ok(rows) = concat_batches(members[0].rows.schema_ref(), members.iter().map(|member| &member.rows)) else {
+            return Ok(None);
+        };
+        self.write_last(table, &rows, StatementStamp { snapshot, ..stamp }).await?;
+        Ok(self.commit().await?)
+    }
+}
+
+impl CommitGroups {
+    fn enter(&self, key: QueueKey, rows: &RecordBatch, snapshot: Ts) -> Place {
+        let mut queues = self.lock();
+        let new = || CommitQueue { slots: Arc::new(Semaphore::new(SLOTS)), waiting: Vec::new() };
+        let queue = queues.entry(key).or_insert_with(new);
+        let is_first = queue.waiting.is_empty();
+        let slot = is_first.then(|| Arc::clone(&queue.slots).try_acquire_owned().ok()).flatten();
+        if slot.is_some() || queue.waiting.len() == MEMBERS_MAX {
+            return Place::Alone(slot);
+        }
+        let (answer, receiver) = oneshot::channel();
+        queue.waiting.push(Member { rows: rows.clone(), snapshot, answer });
+        Place::InGroup(receiver, is_first.then(|| Arc::clone(&queue.slots)))
+    }
+
+    fn take(&self, key: &QueueKey) -> Vec<Member> {
+        self.lock().get_mut(key).map(|queue| std::mem::take(&mut queue.waiting)).unwrap_or_default()
+    }
+
+    pub fn forget_idle(&self) {
+        self.lock().retain(|_, queue| !queue.waiting.is_empty() || Arc::strong_count(&queue.slots) > 1);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<QueueKey, CommitQueue>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,39 @@
+//! Locks the row that a read by key has found, in the job that read it (R49). The read never waits or fails for the
+//! lock: without it, the gateway asks in a call of its own.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use meridian_client::cluster::rows_to_lock;
+use meridian_engine::Shard;
+use meridian_proto::catalog::Table;
+use meridian_proto::{TransactionId, Ts};
+
+use crate::locks::{Locks, Wanted};
+use crate::request::{ChunkRef, deleted_rows};
+
+pub struct ReadLock {
+    pub locks: Arc<Locks>,
+    pub table: Arc<Table>,
+    pub chunk: ChunkRef,
+    pub transaction: TransactionId,
+    /// Whether the transaction relies on earlier locks in the chunk. A new lock must not hide their loss (R21).
+    pub has_locks: bool,
+}
+
+impl ReadLock {
+    /// Runs on the shard, so no tombstone is appended between the check and the lock. Returns the granted lock.
+    pub fn try_acquire(&self, shard: &Shard, row: &RecordBatch, snapshot: Ts) -> Option<u64> {
+        let (ChunkRef { chunk, epoch }, transaction) = (self.chunk, self.transaction);
+        if row.num_columns() != self.table.schema.columns.len()
+            || (self.has_locks && !self.locks.holds(chunk, transaction))
+        {
+            return None;
+        }
+        let lock = rows_to_lock(&self.table, row).ok()?;
+        let (hash, unchanged) = (*lock.exclusive.first()?, deleted_rows(lock.unchanged?).ok()?);
+        shard.check_unchanged(chunk, epoch, transaction, snapshot, &unchanged).ok()?;
+        let wanted = Wanted { exclusive: lock.exclusive, ..Wanted::default() };
+        self.locks.try_acquire(chunk, transaction, &wanted, None).then_some(hash)
+    }
+}

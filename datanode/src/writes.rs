@@ -1,0 +1,271 @@
+//! The calls that write rows. Each write is admitted here, and all writes of a call for one shard are one job there.
+//! That job may also append their transaction's commit record (R47).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::{join, join_all};
+use meridian_engine::{AppendedWrite, Decide, Decision, LocalDisk, Shard, Write, WriteMode, Written};
+use meridian_proto::{ChunkId, Refusal, ShardId, TransactionId, Ts, wire};
+use tokio::sync::SemaphorePermit;
+use tokio::task::coop::unconstrained;
+use tokio::time::Instant;
+
+use crate::bridge::Lane;
+use crate::floor;
+use crate::gates::Pass;
+use crate::key_checks::{KeyCheck, KeyLocks};
+use crate::locks::{Locks, Releasing, lost_locks};
+use crate::pending_rows::PendingKey;
+use crate::replica_roles::LocalChunk;
+use crate::request::{ChunkRef, DecideCall, WriteCall};
+use crate::service::{Inner, commit_of};
+
+/// The part of an admitted write that stays with its caller.
+struct Admission<'a> {
+    local: LocalChunk,
+    portion: Option<PendingKey>,
+    _room: SemaphorePermit<'a>,
+}
+
+/// The part of an admitted write that moves to its shard.
+struct ShardWrite {
+    write: Write,
+    floor: Option<Ts>,
+    kept_columns: Vec<u32>,
+    check: KeyCheck,
+    /// The node's locks, if the write relies on some.
+    locks: Option<Arc<Locks>>,
+    /// Whether its locks or its rows were gone at its arrival, so that only a duplicate succeeds.
+    is_orphan: bool,
+    /// Whether the commits that its tombstones have seen were logged for it (R19).
+    has_outcomes: bool,
+    /// R17: the pass is returned only when the rows are durable, even if the caller is gone.
+    _held: (Pass, Option<Releasing>),
+}
+
+enum Attempt {
+    Written(Written),
+    /// Nothing was appended, since holders must be asked first.
+    LacksOutcomes(Box<ShardWrite>),
+}
+
+struct Appended {
+    record: AppendedWrite<LocalDisk>,
+    key_locks: KeyLocks,
+    had_locks: bool,
+}
+
+/// The result of each write of a job, and that of its commit record if one was appended.
+type JobAnswer<T> = (Vec<Result<T, Refusal>>, Option<Result<Decision, Refusal>>);
+
+impl Inner {
+    pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Refusal> {
+        let (admission, write) = self.admit_write(call).await?;
+        let Written { commit, max_read, row_count } = self.write_alone(admission, write).await?;
+        Ok(wire::WriteResponse { commit: commit.unwrap_or_default().0, max_read: max_read.0, row_count })
+    }
+
+    pub(crate) async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse {
+        let decide = self.admit_decision(request.decide).await;
+        let (count, mut results, mut waiting) = (request.writes.len(), Vec::new(), Vec::new());
+        let mut by_shard: BTreeMap<ShardId, (Vec<u32>, Vec<_>)> = BTreeMap::new();
+        for (position, write) in (0..).zip(request.writes) {
+            let mut admitted = Box::pin(async move { self.admit_write(WriteCall::try_from(write)?).await });
+            match unconstrained(&mut admitted).now_or_never() {
+                Some(Ok((admission, write))) => {
+                    let (positions, writes) = by_shard.entry(admission.local.shard.shard()).or_default();
+                    positions.push(position);
+                    writes.push((admission, write));
+                }
+                Some(Err(refusal)) => results.push((position, Err(refusal))),
+                // The other writes hold passes and room, which this one may be waiting for.
+                None => waiting.push(async move {
+                    match admitted.await {
+                        Ok((admission, write)) => (position, self.write_alone(admission, write).await),
+                        Err(refusal) => (position, Err(refusal)),
+                    }
+                }),
+            }
+        }
+        let jobs = by_shard.into_iter().map(|(shard, (positions, writes))| {
+            let decide = decide.as_ref().filter(|(holder_shard, _)| *holder_shard == shard && writes.len() == count);
+            self.write_together(writes, decide.map(|(_, decide)| decide.clone())).map(|answer| (positions, answer))
+        });
+        let (together, alone) = join(join_all(jobs), join_all(waiting)).await;
+        let mut response = wire::WriteManyResponse::default();
+        for (positions, (written, decision)) in together {
+            results.extend(positions.into_iter().zip(written));
+            response.is_in_doubt = matches!(decision, Some(Err(Refusal::OutcomeUnknown(_))));
+            response.decided =
+                decision.and_then(Result::ok).map(|decision| wire::DecideResponse { commit: commit_of(decision) });
+        }
+        for (position, written) in results.into_iter().chain(alone) {
+            match written {
+                Ok(written) => response.max_read = response.max_read.max(written.max_read.0),
+                Err(refusal) => drop(response.refusals.insert(position, refusal.into())),
+            }
+        }
+        response
+    }
+
+    /// The request with its holder's shard. A refused one is left to a call of its own, which reports the reason.
+    async fn admit_decision(&self, request: Option<wire::DecideRequest>) -> Option<(ShardId, Decide)> {
+        let call = DecideCall::try_from(request?).ok()?;
+        let local = self.local_chunk(call.version, call.holder).await.ok()?;
+        self.roles.check_snapshot(call.max_read).await.ok()?;
+        Some((local.shard.shard(), call.into()))
+    }
+
+    async fn admit_write(&self, call: WriteCall) -> Result<(Admission<'_>, ShardWrite), Refusal> {
+        self.roles.writes.note_write();
+        let WriteCall { mut write, mut floor, kept_columns, .. } = call;
+        let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
+        let local = self.local_chunk(call.version, chunk).await?;
+        self.roles.check_snapshot(write.snapshot.max(floor.unwrap_or_default())).await?;
+        let portion = call.portion.map(|id| (write.transaction, write.chunk, id));
+        let has_lost_rows = portion.is_some_and(|portion| !self.pending.fill(portion, &mut write));
+        if call.has_locks && write.mode != WriteMode::OnePhase {
+            // R13: a search for silent gateways may have listed the stages before this one.
+            self.renewals.renew(write.transaction, Instant::now());
+        }
+        let own_locks = match &call.lock {
+            Some((wanted, turn)) => self.lock_for(&write, wanted, *turn).await?,
+            None => None,
+        };
+        let locks = (call.has_locks || call.lock.is_some()).then(|| Arc::clone(&self.locks));
+        let is_orphan = has_lost_rows || (locks.is_some() && !self.locks.holds(write.chunk, write.transaction));
+        // Two duplicates without their locks would wait for each other's write intents.
+        if write.deleted.is_some() && !is_orphan {
+            floor = floor::after_wait(&self.roles, floor, self.wait_for_rows(&write)).await?;
+        }
+        let _room = self.write_room(&local, write.rows.len()).await?;
+        let _held = (self.roles.gates.enter(chunk).await?, own_locks);
+        let check = KeyCheck::new(call.unique_keys, &local, &self.locks, &self.usage);
+        let write = ShardWrite { write, floor, kept_columns, check, locks, is_orphan, has_outcomes: false, _held };
+        Ok((Admission { local, portion, _room }, write))
+    }
+
+    async fn write_alone(&self, admission: Admission<'_>, write: ShardWrite) -> Result<Written, Refusal> {
+        let started = Instant::now();
+        let attempt = attempt_alone(&admission.local, write).await;
+        self.finish_write(admission, attempt, started).await
+    }
+
+    /// Runs writes of one shard as one job.
+    async fn write_together(
+        &self,
+        writes: Vec<(Admission<'_>, ShardWrite)>,
+        decide: Option<Decide>,
+    ) -> JobAnswer<Written> {
+        let (admissions, writes): (Vec<_>, Vec<_>) = writes.into_iter().unzip();
+        let (shard, started) = (&admissions[0].local.shard, Instant::now());
+        let deciding: Option<(ChunkId, TransactionId)> =
+            decide.as_ref().map(|decide| (decide.chunk, decide.transaction));
+        let (attempts, decision) = match shard.call(Lane::Write, |shard| run_job(shard, writes, decide)).await {
+            Ok(answer) => answer,
+            Err(refusal) => return (vec![Err(refusal.clone()); admissions.len()], deciding.map(|_| Err(refusal))),
+        };
+        if let (Some(Ok(decision)), Some((holder, transaction))) = (&decision, deciding) {
+            if *decision != Decision::Aborted {
+                self.usage.note_commit(shard.shard(), started.elapsed());
+            }
+            let ended = admissions.iter().map(|admission| admission.local.chunk.id).chain([holder]);
+            ended.for_each(|chunk| self.locks.end_stage(chunk, transaction));
+        }
+        let mut finished = Vec::with_capacity(attempts.len());
+        for (admission, attempt) in admissions.into_iter().zip(attempts) {
+            finished.push(self.finish_write(admission, attempt, started));
+        }
+        (join_all(finished).await, decision)
+    }
+
+    async fn finish_write(
+        &self,
+        admission: Admission<'_>,
+        mut attempt: Result<Attempt, Refusal>,
+        started: Instant,
+    ) -> Result<Written, Refusal> {
+        let local = &admission.local;
+        let written = loop {
+            match attempt? {
+                Attempt::Written(written) => break written,
+                Attempt::LacksOutcomes(mut write) => {
+                    Box::pin(self.log_outcomes(&local.shard, &write.write)).await?;
+                    write.has_outcomes = true;
+                    attempt = attempt_alone(local, *write).await;
+                }
+            }
+        };
+        self.usage.note_write(local.shard.shard(), &local.table, written.row_count);
+        if written.commit.is_some() {
+            self.usage.note_commit(local.shard.shard(), started.elapsed());
+        }
+        self.pending.remove(admission.portion);
+        Ok(written)
+    }
+}
+
+async fn attempt_alone(local: &LocalChunk, write: ShardWrite) -> Result<Attempt, Refusal> {
+    let attempt = |shard: Shard| async move {
+        let key_locks = write.prepare(&shard).await?;
+        let appended = write.append(&shard, key_locks);
+        write.finish(appended).await
+    };
+    local.shard.call(Lane::Write, attempt).await
+}
+
+/// Runs on the shard.
+async fn run_job(shard: Shard, writes: Vec<ShardWrite>, decide: Option<Decide>) -> Result<JobAnswer<Attempt>, Refusal> {
+    let prepared = join_all(writes.iter().map(|write| write.prepare(&shard))).await;
+    // R47: nothing yields from the first append to the commit record, so the disk cannot refuse a record in between.
+    let appended: Vec<_> =
+        writes.iter().zip(prepared).map(|(write, key_locks)| write.append(&shard, key_locks?)).collect();
+    let decided =
+        decide.filter(|_| appended.iter().all(|appended| matches!(appended, Ok(Some(_))))).and_then(|decide| {
+            shard.decide_behind(decide, &writes.iter().map(|write| write.write.chunk).collect::<Vec<_>>())
+        });
+    let attempts = join_all(writes.into_iter().zip(appended).map(|(write, appended)| write.finish(appended))).await;
+    Ok((attempts, futures::future::OptionFuture::from(decided).await))
+}
+
+impl ShardWrite {
+    /// Does everything before the append that may wait.
+    async fn prepare(&self, shard: &Shard) -> Result<KeyLocks, Refusal> {
+        let key_locks = self.check.run(shard, &self.write).await?;
+        floor::raise(shard, &self.write, self.floor).await?;
+        shard.wait_for_room(&self.write).await?;
+        Ok(key_locks)
+    }
+
+    /// `None`: the chunk lacks outcomes.
+    fn append(&self, shard: &Shard, key_locks: KeyLocks) -> Result<Option<Appended>, Refusal> {
+        let had_locks = !self.is_orphan && self.holds_locks(&key_locks);
+        // R21: another transaction may have taken the keys since. A write that is in the log already stands.
+        if !had_locks && !shard.has_write(&self.write)? {
+            return Err(lost_locks());
+        }
+        if had_locks && !self.has_outcomes && shard.lacks_outcomes_for(&self.write) {
+            return Ok(None);
+        }
+        Ok(Some(Appended { record: shard.append_now(&self.write, &self.kept_columns)?, key_locks, had_locks }))
+    }
+
+    async fn finish(self, appended: Result<Option<Appended>, Refusal>) -> Result<Attempt, Refusal> {
+        let Some(Appended { record, key_locks, had_locks }) = appended? else {
+            return Ok(Attempt::LacksOutcomes(Box::new(self)));
+        };
+        let written = record.acknowledged().await?;
+        // R21: a write intent protects the locks only from now on.
+        if self.write.mode != WriteMode::OnePhase && had_locks && !self.holds_locks(&key_locks) {
+            return Err(lost_locks());
+        }
+        Ok(Attempt::Written(written))
+    }
+
+    fn holds_locks(&self, key_locks: &KeyLocks) -> bool {
+        let Write { chunk, transaction, .. } = self.write;
+        key_locks.confirm().is_ok() && self.locks.as_ref().is_none_or(|locks| locks.holds(chunk, transaction))
+    }
+}

@@ -1,0 +1,35 @@
+//! Reads and locks the row of an UPDATE by key in one call (R49).
+
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_physical::keyed::KeyedExec;
+use meridian_planner_physical::source::ClusterSource;
+use tokio_util::sync::CancellationToken;
+
+use super::SearchPlan;
+use crate::dml::executor::WriteExecutor;
+use crate::statement_snapshot::StatementSnapshot;
+use crate::stream::cancellable;
+
+impl WriteExecutor<'_> {
+    /// Gives the search its locked row. Outside of a transaction the write takes the lock, which costs no call either.
+    pub(super) async fn read_and_lock(
+        &mut self,
+        search: &mut SearchPlan,
+        snapshot: &StatementSnapshot,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let is_open = self.session.transaction.as_ref().is_some_and(|open| open.pinned().is_none());
+        let Some(keyed) = search.query.downcast_ref::<KeyedExec>().filter(|_| is_open) else { return Ok(()) };
+        let source =
+            ClusterSource { cluster: self.session.gateway.cluster.clone(), stamp: self.session.read_stamp(snapshot) };
+        let (ticket, mut own) = (if self.session.keeps_snapshot() { 0 } else { self.session.ticket }, None);
+        let read = keyed.with_locked_row(&source, self.writes(&mut own), ticket);
+        let locked = cancellable(cancel, async { Ok::<_, SqlError>(read.await) }).await?;
+        if let Some(locked) = locked {
+            search.query = Arc::new(locked);
+        }
+        Ok(())
+    }
+}
