@@ -180,10 +180,13 @@ impl Transaction {
             self.resolve(self.core.participants().filter(|id| !is_told(id)), Some(commit)).await;
             return Ok(true);
         }
+        if gateway.cluster().has(Plant::LostCommitTakenForAborted) {
+            gateway.cluster().history.borrow_mut().decide(transaction, None);
+            return Ok(false);
+        }
         for (_, write) in last {
-            if self.send(write).await.is_err() && gateway.cluster().has(Plant::LostCommitTakenForAborted) {
-                gateway.cluster().history.borrow_mut().decide(transaction, None);
-            }
+            // After a refusal the holder is asked to abort, and its answer counts.
+            let _ = self.send(write).await;
         }
         Ok(self.end(true).await)
     }
