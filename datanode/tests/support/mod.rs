@@ -233,6 +233,7 @@ impl Lab {
             has_locks: false,
             portion: None,
             lock: None,
+            kept_columns: Vec::new(),
         }
     }
 
@@ -264,6 +265,7 @@ impl Lab {
             query: 1,
             is_measured: false,
             change: None,
+            lock: None,
         }
     }
 

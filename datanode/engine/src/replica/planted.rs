@@ -47,6 +47,10 @@ pub enum Bug {
     UploadsCollected,
     /// R40: the objects that a purge has replaced on the primary alone count as garbage.
     PurgedObjectsCollected,
+    /// R47: a commit record relies on the order of the WAL although a chunk has other replicas.
+    WalOrderAmongReplicas,
+    /// R48: a write intent counts as above the snapshots that were read after it, too.
+    IntentFloorRises,
     /// R46: the newest times of series start without those in the chunk's segments.
     StoredTimesForgotten,
     /// R46: a search for keys passes for the latest state although it has met a change that it does not see.

@@ -4,6 +4,7 @@
 mod shippable;
 pub(crate) mod broadcast;
 mod pushed;
+mod locking_read;
 mod single_rows;
 
 use std::collections::HashSet;
@@ -133,12 +134,17 @@ impl WriteExecutor<'_> {
         &mut self,
         change: &BoundChange,
         context: &WriteContext<'_>,
-        found: SearchPlan,
+        mut found: SearchPlan,
         mut snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<Outcome>), SqlError> {
         let WriteContext { catalog, cancel, .. } = *context;
         let table = &change.table;
         let is_single = found.query.is::<KeyedExec>() && !self.is_firing();
+        // A trigger may set any column.
+        let touches_keys = touches_keys(change, &self.planning_in(context)) || catalog.has_triggers(table.id);
+        if is_single && !touches_keys {
+            Box::pin(self.read_and_lock(&mut found, &snapshot, cancel)).await?;
+        }
         let (mut search, mut single_rows) =
             if !found.query.is::<KeyedExec>() && self.sees_earlier_changes(change, context) {
                 let (search, rows) = Box::pin(self.search_singly(change, context, found)).await?;
@@ -147,9 +153,9 @@ impl WriteExecutor<'_> {
                 (self.start_search(change, context, found).await?, None)
             };
         let mut twins = self.twins_to_count(&search, &mut snapshot);
+        // The code that runs for the next row must find the twins of this one, so they cannot wait for the last row.
+        let spares_each = single_rows.is_some() && twins.take().is_some();
         let twins_memory = search.memory.new_empty();
-        // A trigger may set any column.
-        let touches_keys = touches_keys(change, &self.planning_in(context)) || catalog.has_triggers(table.id);
         let follows = touches_keys && has_references(table, catalog);
         // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
         let is_whole = change.returning.is_some()
@@ -188,12 +194,22 @@ impl WriteExecutor<'_> {
                 own = self.give_back(checker);
                 spared?;
             }
+            let mut read_at = snapshot.clone();
+            if let Some(rows) = single_rows.as_ref().filter(|_| gone.num_rows() > 0)
+                && (spares_each || rows.has_twin(table, &gone)?)
+            {
+                let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
+                let spared = Box::pin(checker.spare_twins_of(table, &gone, &snapshot)).await;
+                own = self.give_back(checker);
+                read_at = spared?;
+                snapshot.command = read_at.command;
+            }
             let is_all = search.is_done && self.session.transaction.is_none();
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
             let applied = match follows && is_whole {
-                true => Box::pin(checker.apply(table, gone, come, &snapshot)).await,
-                false if is_single => Box::pin(checker.replace_single(table, &gone, &come, &snapshot, is_all)).await,
-                false => checker.replace(table, &gone, &come, &snapshot, is_all).await,
+                true => Box::pin(checker.apply(table, gone, come, &read_at)).await,
+                false if is_single => Box::pin(checker.replace_single(table, &gone, &come, &read_at, is_all)).await,
+                false => checker.replace(table, &gone, &come, &read_at, is_all).await,
             };
             own = self.give_back(checker);
             applied?;

@@ -4,12 +4,15 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use futures::{StreamExt, stream};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::statement::BoundChange;
+use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
 
 use super::{Changed, Search, SearchPlan, hashes_of_rows, may_change};
+use crate::dml::constraint_checker::may_have_twins;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::pending_rows::PendingSet;
 use crate::dml::routine_host::{RoutineHost, RowCode};
@@ -21,6 +24,14 @@ use crate::stream::ready;
 pub(super) struct SingleChanges {
     feed: RowFeed,
     pending: Arc<PendingSet>,
+    /// Hashes of the rows that were found more than once.
+    repeated: HashSet<u128>,
+}
+
+impl SingleChanges {
+    pub(super) fn has_twin(&self, table: &Table, row: &RecordBatch) -> Result<bool, SqlError> {
+        Ok(may_have_twins(table) && hashes_of_rows(table, row)?.iter().any(|hash| self.repeated.contains(hash)))
+    }
 }
 
 impl WriteExecutor<'_> {
@@ -39,16 +50,16 @@ impl WriteExecutor<'_> {
         &mut self,
         change: &BoundChange,
         context: &WriteContext<'_>,
-        mut found: SearchPlan,
+        found: SearchPlan,
     ) -> Result<(Search, SingleChanges), SqlError> {
         let numbered = change.needs_numbers().then(|| change.numbered_rows());
         let feed = self.start_feed(numbered.as_ref().unwrap_or(&change.rows), Some(change.table.id), context).await?;
         let hashes = hashes_of_rows(&change.table, &feed.rows)?;
-        // A trigger may skip one of two equal rows.
-        found.spares_twins |= hashes.iter().collect::<HashSet<_>>().len() < hashes.len();
+        let mut seen = HashSet::new();
+        let repeated = hashes.iter().copied().filter(|hash| !seen.insert(*hash)).collect();
         let pending = Arc::new(PendingSet::new(hashes));
         self.note_all_rows(Some(Arc::clone(&pending)));
-        Ok((self.search_of(change, found, stream::empty().boxed()), SingleChanges { feed, pending }))
+        Ok((self.search_of(change, found, stream::empty().boxed()), SingleChanges { feed, pending, repeated }))
     }
 
     pub(super) async fn next_change(
