@@ -179,7 +179,7 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ("planner/catalog/src", &["system", "timescale"]),
     ("planner/session/src/ddl", &["alter_column", "create_table"]),
     ("planner/session/src/ddl", &["dependents", "objects"]),
-    ("planner/session/src/dml", &["constraint_checker", "rows", "table_writer", "update_delete"]),
+    ("planner/session/src/dml", &["constraint_checker", "table_writer", "update_delete"]),
     ("planner/session/src", &["ddl", "dispatch", "dml", "query", "routines", "session", "settings", "transaction"]),
     ("planner/session/src/transaction", &["open", "savepoints"]),
     ("planner/syntax/src", &["calls", "parse", "routines", "statement", "statements"]),

@@ -2,10 +2,11 @@
 //! values that differ from the defaults. A rollback restores the values from before the transaction. SET LOCAL ends
 //! with the transaction in any case.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::LazyLock;
+use std::collections::BTreeMap;
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
+use datafusion::common::HashMap;
 use meridian_client::cluster::CatalogView;
 use meridian_pgtypes::{ByteaOutput, DateStyle, Encoding, Format, IntervalStyle, TimeZone};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
@@ -178,7 +179,8 @@ pub struct Setting {
     pub description: &'static str,
 }
 
-type Values = BTreeMap<String, String>;
+/// A short statement reads some forty parameters, so the maps have a faster hash than the standard one.
+type Values = HashMap<String, String>;
 
 /// The parameters of one session. Keys are names in lower case. Values are in the form that SHOW prints.
 #[derive(Clone, Debug, Default)]
@@ -187,6 +189,8 @@ pub struct Settings {
     start: Values,
     current: Values,
     transaction: Option<Saved>,
+    /// The parsed form of the current values. Each change of those resets it.
+    format: OnceLock<Format>,
     told: BTreeMap<&'static str, String>,
     /// The current values when `told` was last brought up to date.
     told_for: Option<Values>,
@@ -325,6 +329,7 @@ impl Settings {
     pub fn reset_preferences(&mut self) {
         let stays = |key: &String, _: &mut String| IDENTITY.contains(&key.as_str()) || key.starts_with("transaction_");
         self.current.retain(stays);
+        self.format.take();
         if let Some(saved) = &mut self.transaction {
             saved.after.retain(stays);
         }
@@ -332,6 +337,7 @@ impl Settings {
 
     pub fn reset_all(&mut self) {
         self.current.clear();
+        self.format.take();
         if let Some(saved) = &mut self.transaction {
             saved.after.clear();
         }
@@ -343,13 +349,21 @@ impl Settings {
             self.start.insert(key.to_owned(), String::new());
         }
         write_value(&mut self.current, key, value.as_deref());
+        self.format.take();
         if let Some(saved) = self.transaction.as_mut().filter(|_| !local) {
             write_value(&mut saved.after, key, value.as_deref());
         }
     }
 
+    /// Begins a transaction with the session's default modes.
     pub fn begin(&mut self) {
         self.saved().is_autocommit = false;
+        for default in ["default_transaction_isolation", "default_transaction_read_only"] {
+            let key = &default["default_".len()..];
+            if self.raw(key) != self.raw(default) {
+                self.put(key, Some(self.raw(default).to_owned()), true);
+            }
+        }
     }
 
     /// Lets a statement outside of a transaction undo its changes. Only one that changes a setting pays for the copies.
@@ -375,7 +389,11 @@ impl Settings {
 
     pub fn end(&mut self, committed: bool) {
         if let Some(saved) = self.transaction.take() {
-            self.current = if committed { saved.after } else { saved.before };
+            let values = if committed { saved.after } else { saved.before };
+            if values != self.current {
+                self.current = values;
+                self.format.take();
+            }
         }
     }
 
@@ -390,6 +408,7 @@ impl Settings {
     /// Restores the values that were valid when `earlier` was copied, for this transaction and after it.
     pub fn go_back_to(&mut self, earlier: Self) {
         self.current = earlier.current;
+        self.format.take();
         self.transaction = earlier.transaction;
     }
 
@@ -444,14 +463,15 @@ impl Settings {
 
     #[must_use]
     pub fn format(&self, now_us: Option<i64>) -> Format {
-        Format {
+        let parsed = self.format.get_or_init(|| Format {
             time_zone: self.time_zone(),
             date_style: date_style(self.raw(DATE_STYLE)),
             interval_style: IntervalStyle::parse(self.raw("intervalstyle")).unwrap_or_default(),
             extra_float_digits: self.raw("extra_float_digits").parse().unwrap_or(1),
             bytea_output: if self.raw("bytea_output") == "escape" { ByteaOutput::Escape } else { ByteaOutput::Hex },
-            now_us,
-        }
+            now_us: None,
+        });
+        Format { now_us, ..parsed.clone() }
     }
 
     /// The character encoding of the client's texts.

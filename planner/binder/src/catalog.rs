@@ -41,6 +41,11 @@ pub trait Catalog {
         Ok(())
     }
 
+    /// Whether the result is cached for later statements.
+    fn is_generic(&self) -> bool {
+        false
+    }
+
     /// Whether the query that is bound is the stored one of a view.
     fn is_in_view(&self) -> bool {
         false

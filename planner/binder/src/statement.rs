@@ -98,22 +98,22 @@ pub struct CellGroup {
     pub row: OutputQuery,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct BoundConflict {
     pub key: ConflictKey,
     /// `None` for DO NOTHING.
     pub update: Option<ConflictUpdate>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum ConflictKey {
     Any,
     Constraint(String),
     /// The parts of a key as targets over the table's row, and the condition that admits partial keys.
-    Inferred(Box<Query>),
+    Inferred(Arc<Query>),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ConflictUpdate {
     /// Positions in the table of the new values.
     pub assigned: Vec<usize>,

@@ -4,7 +4,7 @@ use arrow::array::Array;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::ByteaOutput;
 use meridian_planner_base::environment::Environment;
-use meridian_planner_binder::output::ColumnUse;
+use meridian_planner_binder::output::{ColumnUse, OutputQuery};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::generic_plan::Number;
 use meridian_planner_syntax::fingerprint::Fingerprint;
@@ -20,7 +20,8 @@ const KEY_BYTES_MAX: usize = 16 << 10;
 pub fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
     let mut key = key_of_constants(shape, asked.fingerprint, asked.environment, asked.catalog)?;
     // The target of an INSERT is not among the tables that its plan reads.
-    for usage in asked.change.into_iter().flat_map(|rows| &rows.uses) {
+    let is_insert = |rows: &&OutputQuery| matches!(rows.uses.first(), Some(ColumnUse::Assigned(_)));
+    for usage in asked.change.into_iter().filter(is_insert).flat_map(|rows| &rows.uses) {
         if let ColumnUse::Assigned(column) = usage {
             push_text(&mut key, &format!("{:?} {:?}", column.of, column.typmod));
         }
@@ -60,16 +61,7 @@ fn key_of_constants(
     catalog: &StatementCatalog,
 ) -> Option<Vec<u8>> {
     let mut key = Vec::with_capacity(64);
-    key.extend(environment.database_id.0.to_le_bytes());
-    let format = &environment.format;
-    push_text(&mut key, format.time_zone.name());
-    key.extend([format.date_style.form as u8, format.date_style.order as u8, format.interval_style as u8]);
-    key.extend(format.extra_float_digits.to_le_bytes());
-    let pushes_joins = environment.settings().is_on("meridian.enable_join_pushdown");
-    let flags =
-        [format.bytea_output == ByteaOutput::Hex, catalog.leaves, pushes_joins, environment.settings().keeps_decimals];
-    catalog.search_path.iter().for_each(|schema| push_text(&mut key, schema));
-    key.extend(flags.map(u8::from));
+    push_settings(&mut key, environment, catalog);
     for (index, constant) in fingerprint.constants().iter().enumerate() {
         match (shape.is_generic_constant(index), constant.is_text) {
             (true, true) => {}
@@ -82,6 +74,20 @@ fn key_of_constants(
         }
     }
     Some(key)
+}
+
+/// Appends the state of the session that planning reads.
+pub fn push_settings(key: &mut Vec<u8>, environment: &Environment, catalog: &StatementCatalog) {
+    key.extend(environment.database_id.0.to_le_bytes());
+    let format = &environment.format;
+    push_text(key, format.time_zone.name());
+    key.extend([format.date_style.form as u8, format.date_style.order as u8, format.interval_style as u8]);
+    key.extend(format.extra_float_digits.to_le_bytes());
+    let pushes_joins = environment.settings().is_on("meridian.enable_join_pushdown");
+    let flags =
+        [format.bytea_output == ByteaOutput::Hex, catalog.leaves, pushes_joins, environment.settings().keeps_decimals];
+    catalog.search_path.iter().for_each(|schema| push_text(key, schema));
+    key.extend(flags.map(u8::from));
 }
 
 /// Appends a value to a key. `None` if a text does not identify the value.
@@ -109,7 +115,7 @@ fn push_value(key: &mut Vec<u8>, value: &ScalarValue) -> Option<()> {
     }
 }
 
-fn push_text(key: &mut Vec<u8>, text: &str) {
+pub fn push_text(key: &mut Vec<u8>, text: &str) {
     key.extend((text.len() as u64).to_le_bytes());
     key.extend_from_slice(text.as_bytes());
 }

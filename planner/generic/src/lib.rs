@@ -4,6 +4,7 @@
 //! Modules in order; each uses only those above it.
 
 mod bound_expressions;
+pub mod clocks;
 pub mod generic_scan;
 mod bind;
 pub mod template;

@@ -23,6 +23,7 @@ use meridian_proto::types::ARRAY_OID_BIT;
 use crate::plan::{Assignment, Planning};
 use crate::row_expressions::loose_columns;
 
+#[derive(Clone)]
 pub struct RowCheck {
     pub name: String,
     pub condition: Arc<dyn PhysicalExpr>,

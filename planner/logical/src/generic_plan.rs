@@ -143,6 +143,7 @@ fn read(text: &str, sql_type: &SqlType, format: &Format) -> Result<ScalarValue, 
 }
 
 /// A query whose constants and parameters are being turned into plan parameters.
+#[derive(Default)]
 pub struct GenericPlanBuilder<'a> {
     parameters: &'a [ScalarValue],
     pub(crate) variables: Option<StatementVariables>,
@@ -302,12 +303,14 @@ impl<'a> GenericPlanBuilder<'a> {
 
 /// Replaces a plan's placeholders by functions, which can be compiled to physical expressions.
 pub fn plan_parameters_as_functions(plan: LogicalPlan) -> Result<LogicalPlan> {
-    rewrite(plan, &mut |expr| {
-        let Expr::Placeholder(Placeholder { id, field: Some(field) }) = &expr else { return Ok(Transformed::no(expr)) };
-        Ok(match number_in(id) {
-            Some(number) => Transformed::yes(plan_parameter(number, Arc::clone(field)).call(vec![])),
-            None => Transformed::no(expr),
-        })
+    rewrite(plan, &mut placeholder_as_function)
+}
+
+pub(crate) fn placeholder_as_function(expr: Expr) -> Result<Transformed<Expr>> {
+    let Expr::Placeholder(Placeholder { id, field: Some(field) }) = &expr else { return Ok(Transformed::no(expr)) };
+    Ok(match number_in(id) {
+        Some(number) => Transformed::yes(plan_parameter(number, Arc::clone(field)).call(vec![])),
+        None => Transformed::no(expr),
     })
 }
 

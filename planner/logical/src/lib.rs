@@ -12,6 +12,7 @@ pub mod serial;
 mod rules;
 pub mod state;
 pub mod generic_plan;
+mod generic_values;
 pub mod physical;
 pub mod relations;
 pub mod spool;

@@ -97,6 +97,10 @@ impl Catalog for Names<'_> {
         self.find(name)
     }
 
+    fn is_generic(&self) -> bool {
+        self.statement.is_some_and(|statement| statement.generic.is_some())
+    }
+
     fn is_in_view(&self) -> bool {
         self.relations().is_in_view()
     }

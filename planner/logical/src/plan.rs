@@ -30,6 +30,7 @@ use sqlparser::ast;
 use crate::expansion::{check_casts, check_size};
 use crate::functions::{session, simplified};
 use crate::generic_plan::GenericPlanBuilder;
+use crate::generic_values::{check_reusable, with_compilable_parameters};
 use crate::lower::{Lowering, Statement};
 use crate::names::Names;
 use crate::relations::Relations;
@@ -290,8 +291,11 @@ impl<'a> Planning<'a> {
 
     /// Compiles an expression of [`Self::value`].
     pub fn compile(&self, expr: Expr, schema: &Arc<DFSchema>) -> Result<Arc<dyn PhysicalExpr>, SqlError> {
+        self.generic.map_or(Ok(()), |_| check_reusable(&expr))?;
         let expr = simplified(self.base, blocking(expr)?, schema)?;
-        Ok(self.base.create_physical_expr(split_cases(guard(expr, schema)?.data, schema, self.base)?, schema)?)
+        let expr = split_cases(guard(expr, schema)?.data, schema, self.base)?;
+        let expr = if self.generic.is_some() { with_compilable_parameters(expr)? } else { expr };
+        Ok(self.base.create_physical_expr(expr, schema)?)
     }
 
     /// The value of an expression without columns; `None` if it may differ each time.

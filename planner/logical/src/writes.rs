@@ -26,7 +26,7 @@ impl Planning<'_> {
     pub fn bind_write(&self, syntax: WriteSyntax<'_>) -> Result<BoundStatement, SqlError> {
         match syntax {
             WriteSyntax::Insert(insert) => self.bind_insert(insert),
-            WriteSyntax::Other(write) => self.bind_statement(&write.tree),
+            WriteSyntax::Other(write) => self.bind_statement(write.tree()?),
         }
     }
 
@@ -36,6 +36,7 @@ impl Planning<'_> {
 
     pub fn bind_insert(&self, insert: &Insert) -> Result<BoundStatement, SqlError> {
         interruptible(|| self.run_binder(|binder, targets| binder.bind_insert(targets, insert)))
+            .map_err(|error| if insert.is_from_cache { error.without_place() } else { error })
     }
 
     pub fn bind_cells(&self, insert: &BoundInsert, values: &Values) -> Result<Vec<CellGroup>, SqlError> {

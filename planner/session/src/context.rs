@@ -36,6 +36,7 @@ use meridian_store::Locations;
 use tokio::sync::Semaphore;
 
 use crate::plan_cache::PlanCache;
+use crate::write_cache::WriteCache;
 use meridian_planner_generic::generic_scan::ORDER_JOINS;
 
 /// Maximum size of texts that functions create. They may use a quarter of the statements' memory, but never more than
@@ -78,6 +79,7 @@ pub struct GatewayContext {
     pub(crate) turns: Arc<Semaphore>,
     pub(crate) heavy: Arc<HeavyThreads>,
     pub plans: Arc<PlanCache>,
+    pub(crate) writes: Arc<WriteCache>,
     pub(crate) statistics: Arc<StatisticsCache>,
     pub locks: Arc<AdvisoryLocks>,
     pub table_locks: Arc<TableLocks>,
@@ -141,6 +143,7 @@ impl GatewayContext {
             turns: Arc::new(Semaphore::new((memory_bytes / TURN_BYTES).clamp(2, Semaphore::MAX_PERMITS))),
             heavy: Arc::new(heavy),
             plans: Arc::default(),
+            writes: Arc::default(),
             statistics: Arc::default(),
             locks: Arc::new(AdvisoryLocks::new(peers.clone())),
             table_locks: Arc::new(TableLocks::new(peers.clone())),

@@ -37,7 +37,7 @@ impl Session {
             Statement::Query(query) if LoneCall::is_possible(query) => {
                 Box::pin(RoutineExecutor::new(self).hypertable_query(query, parameters)).await
             }
-            Statement::Query(query) => self.select(query, parameters, cancel).await,
+            Statement::Query(query) => Box::pin(self.select(query, parameters, cancel)).await,
             Statement::LockingQuery(_)
             | Statement::Insert(_)
             | Statement::Change(_)
@@ -63,21 +63,21 @@ impl Session {
             | Statement::CreateMaterialized(_)
             | Statement::RefreshMaterialized { .. } => Box::pin(self.ddl().run(statement, parameters, cancel)).await,
             Statement::DiscardTemporary => Box::pin(self.discard_temporary(cancel)).await,
-            Statement::CopyFrom(copy) => self.dml().copy_from(copy, cancel).await,
-            Statement::CopyTo(copy) => self.dml().copy_to(copy, cancel).await,
+            Statement::CopyFrom(copy) => Box::pin(self.dml().copy_from(copy, cancel)).await,
+            Statement::CopyTo(copy) => Box::pin(self.dml().copy_to(copy, cancel)).await,
             Statement::Call(query) => match Box::pin(self.ddl().called_refresh(query, parameters, cancel)).await? {
                 Some((refresh, batches)) => Box::pin(self.ddl().refresh_in_batches(refresh, batches, cancel)).await,
-                None => self.call(query, parameters, cancel).await,
+                None => Box::pin(self.call(query, parameters, cancel)).await,
             },
-            Statement::Code(code) => RoutineExecutor::new(self).run(code, parameters).await,
+            Statement::Code(code) => Box::pin(RoutineExecutor::new(self).run(code, parameters)).await,
             Statement::Begin { modes, start } => Box::pin(self.begin(modes, *start, cancel)).await,
             Statement::Commit { chain } => Box::pin(self.end(true, *chain)).await,
-            Statement::Rollback { chain } => self.end(false, *chain).await,
+            Statement::Rollback { chain } => Box::pin(self.end(false, *chain)).await,
             Statement::Savepoint { name } => self.savepoint(name),
-            Statement::RollbackTo { name } => self.rollback_to(name).await,
+            Statement::RollbackTo { name } => Box::pin(self.rollback_to(name)).await,
             Statement::Release { name } => self.release(name),
-            Statement::Declare(declare) => self.declare(declare, parameters, cancel).await,
-            Statement::Fetch { name, direction, moves } => self.fetch(name, *direction, *moves, cancel).await,
+            Statement::Declare(declare) => Box::pin(self.declare(declare, parameters, cancel)).await,
+            Statement::Fetch { name, direction, moves } => Box::pin(self.fetch(name, *direction, *moves, cancel)).await,
             Statement::CloseCursor { name } => self.cursors.close(name.as_deref()),
             Statement::Nothing { tag } => Ok(Outcome::Done { tag: (*tag).to_owned() }),
             Statement::SetConstraints { names, defers } => {
@@ -131,7 +131,9 @@ impl Session {
                 Box::pin(self.run_statement(&prepared.statement, &parameters, cancel)).await
             }
             Statement::Deallocate { name } => self.deallocate(name.as_deref()),
-            Statement::Explain { options, statement } => self.explain(*options, statement, parameters, cancel).await,
+            Statement::Explain { options, statement } => {
+                Box::pin(self.explain(*options, statement, parameters, cancel)).await
+            }
             Statement::Refused(error) => Err(error.clone()),
         }
     }

@@ -5,6 +5,7 @@
 //! Modules in order; each uses only those above it.
 
 pub mod plan_cache;
+mod write_cache;
 pub mod context;
 pub mod stream;
 mod statement_snapshot;

@@ -32,6 +32,7 @@ use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp
 use meridian_planner_physical::survey::Surveyor;
 use meridian_planner_physical::table::survey_tables;
 use meridian_planner_syntax::statement::{Query, Statement};
+use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
 use meridian_proto::SqlType;
@@ -193,16 +194,18 @@ impl Session {
         statement: &Statement,
         known: &[Option<SqlType>],
     ) -> Result<Described, SqlError> {
-        let planning = self.planning(catalog).with_types(known);
-        let bound = planning.bind_write(syntax_of(statement)?)?;
-        let mut known = known.to_vec();
-        bound.cell_parameters.iter().for_each(|(index, sql_type)| learn(&mut known, index + 1, sql_type));
-        learn_of(&planning, &mut known);
-        let Some((rows, width)) = bound.main.result() else { return Ok((or_texts(known), None)) };
-        let planned = planning.output(rows, &StoredRows::default())?;
-        let mut columns = traced_columns(&planned.plan, planned.columns);
-        columns.truncate(width);
-        Ok((or_texts(known), Some(columns)))
+        let (planning, syntax) = (self.planning(catalog), syntax_of(statement)?);
+        let key = self.description_key(syntax, known, catalog, planning.environment());
+        if let Some(cached) = key.as_ref().and_then(|key| self.gateway.writes.find::<Described>(&catalog.view, key)) {
+            return Ok(Described::clone(&cached));
+        }
+        let described = analyse_write(planning, syntax, known)?;
+        if let Some(key) = key {
+            let columns = described.1.iter().flatten().map(|column| size_of_val(column) + column.name.len());
+            let bytes = size_of_val(&described.0[..]) + columns.sum::<usize>();
+            self.gateway.writes.insert(&catalog.view, key, Arc::new(described.clone()), bytes);
+        }
+        Ok(described)
     }
 
     /// The parameters, counted from 0, that a query compares with OIDs. Drivers look up an unknown type by
@@ -471,6 +474,23 @@ pub(crate) fn analyse(
     let planned = planning.query(query)?;
     learn_of(&planning, &mut known);
     Ok((or_texts(known), traced_columns(&planned.plan, planned.columns)))
+}
+
+fn analyse_write(
+    planning: Planning,
+    syntax: WriteSyntax<'_>,
+    known: &[Option<SqlType>],
+) -> Result<Described, SqlError> {
+    let planning = planning.with_types(known);
+    let bound = planning.bind_write(syntax)?;
+    let mut known = known.to_vec();
+    bound.cell_parameters.iter().for_each(|(index, sql_type)| learn(&mut known, index + 1, sql_type));
+    learn_of(&planning, &mut known);
+    let Some((rows, width)) = bound.main.result() else { return Ok((or_texts(known), None)) };
+    let planned = planning.output(rows, &StoredRows::default())?;
+    let mut columns = traced_columns(&planned.plan, planned.columns);
+    columns.truncate(width);
+    Ok((or_texts(known), Some(columns)))
 }
 
 /// Adds the types that the binder has given to parameters, as clients send them.

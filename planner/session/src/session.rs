@@ -25,7 +25,7 @@ use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::current_database::within_database;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::ignored_clauses::with_ignored_clauses;
-use meridian_planner_syntax::parse::parse;
+use meridian_planner_syntax::parse::parse_repeated;
 use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_proto::database::Database;
 use meridian_proto::sqlstate::{
@@ -238,15 +238,18 @@ impl Session {
 
     /// Parses the text of a simple Query message, which may have several statements or none, or of a Parse message.
     ///
-    /// A query with a cached plan is not parsed, since the plan is found by the text.
+    /// A statement with a cached plan or binding is not parsed, since both are found by the text.
     pub fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
-        if self.keeps_plans()
+        let uses_caches = self.keeps_plans();
+        if uses_caches
             && let Some(fingerprint) =
                 Fingerprint::of(sql).filter(|fingerprint| self.gateway.plans.has_plans_of(fingerprint))
         {
             return Ok(vec![Statement::Query(Query::unread(fingerprint))]);
         }
-        let (statements, ignored) = with_ignored_clauses(|| within_database(&self.database, || parse(sql)));
+        let earlier = |shape: &str| if uses_caches { self.cached_syntax(shape) } else { None };
+        let (statements, ignored) =
+            with_ignored_clauses(|| within_database(&self.database, || parse_repeated(sql, &earlier)));
         for clause in ignored.iter().filter(|_| statements.is_ok()) {
             self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{clause} has no effect"));
         }

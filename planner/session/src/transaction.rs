@@ -105,14 +105,7 @@ impl Session {
     }
 
     pub(crate) fn open(&mut self, extent: Extent) {
-        let isolation = self.settings().text("default_transaction_isolation").to_owned();
-        let read_only = self.settings().text("default_transaction_read_only").to_owned();
-        let mut settings = self.settings();
-        settings.begin();
-        // These values come from the settings themselves, so they are always valid.
-        let _ = settings.set("transaction_isolation", &isolation, true);
-        let _ = settings.set("transaction_read_only", &read_only, true);
-        drop(settings);
+        self.settings().begin();
         self.named = NamedTables::default();
         self.transaction = Some(OpenTransaction::new(extent, clock_us()));
     }

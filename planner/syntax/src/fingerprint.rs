@@ -48,7 +48,7 @@ impl Fingerprint {
         if text.len() > BYTES_MAX {
             return None;
         }
-        let (shape, constants) = (String::new(), Vec::new());
+        let (shape, constants) = (String::with_capacity(if is_write { text.len() + 1 } else { 0 }), Vec::new());
         let mut scanner = Scanner { text, at: 0, end: text.len(), shape, constants, is_accepted: is_write };
         scanner.shape.extend(is_write.then_some(char::from(WRITE)));
         scanner.run()?;
@@ -114,7 +114,7 @@ impl Scanner<'_> {
                 self.end = self.at;
                 return self.end();
             }
-            if is_apart && !self.shape.is_empty() {
+            if is_apart && !matches!(self.shape.as_bytes(), [] | [WRITE]) {
                 self.shape.push(' ');
             }
             self.piece(first)?;

@@ -35,6 +35,7 @@ use crate::statements::explain::ExplainOptions;
 use crate::statements::extensions::{create_extension, drop_extensions};
 use crate::statements::lock_table::lock;
 use crate::statements::prepare::PreparedBody;
+use crate::statements::repeated::{ShapeLookup, read_directly, with_shape};
 use crate::statements::savepoints::{release, rollback_to, savepoint};
 use crate::statements::vacuum::{cluster, reindex, vacuum};
 use crate::statements::views::{alter_as_table, create_view};
@@ -45,16 +46,21 @@ use crate::types::sql_type;
 
 /// Parses a text with any number of statements.
 pub fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
+    parse_repeated(text, &|_| None)
+}
+
+/// Like [`parse`], but a write is not parsed if `earlier` knows its shape.
+pub fn parse_repeated(text: &str, earlier: ShapeLookup<'_>) -> Result<Vec<Statement>, SqlError> {
     clear_ignored();
     interruptible(|| {
-        if let Some(insert) = writes::plain_insert(text) {
-            return Ok(vec![insert]);
+        if let Some(statement) = read_directly(text, earlier) {
+            return Ok(vec![statement]);
         }
         let pieces = split(tokenize(text)?);
         let mut start = TextPosition::START;
         let statements = pieces.iter().map(|tokens| {
             start = tokens.first().map_or(start, |first| start.advanced(text, first.span.start));
-            parse_tokens(text, tokens, start)
+            Ok(with_shape(parse_tokens(text, tokens, start)?, &Cursor::new(text, tokens).starting_at(start)))
         });
         statements.collect()
     })

@@ -29,6 +29,8 @@ pub(crate) mod extensions;
 pub(crate) mod lock_table;
 pub(crate) mod vacuum;
 pub mod writes;
+mod insert_text;
+pub mod repeated;
 pub mod prepare;
 pub(crate) mod copy;
 pub mod backfill;

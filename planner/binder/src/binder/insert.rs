@@ -139,7 +139,7 @@ impl Binder<'_> {
         let condition = condition.as_ref().map(|text| self.condition(&parse_expression(text)?, Clause::IndexPredicate));
         let mut key = Query { names: parts.clone(), targets, condition: condition.transpose()?, ..Query::default() };
         self.expand_target(&mut key);
-        Ok(ConflictKey::Inferred(Box::new(key)))
+        Ok(ConflictKey::Inferred(Arc::new(key)))
     }
 
     fn conflict_update(

@@ -1,8 +1,9 @@
 //! Literals and parameters. A quoted literal is read once, as the type that its context gives it.
 
+use arrow::array::ArrayRef;
 use datafusion::common::ScalarValue;
 use meridian_hyperfunctions::numerics::narrowed;
-use meridian_pgtypes::{Shifting, with_fields};
+use meridian_pgtypes::{Format, Shifting, from_text, with_fields};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::without_type;
@@ -114,7 +115,7 @@ impl Binder<'_> {
                 let text = match to.composite() {
                     Some(_) => {
                         let of = to.sql_type(None);
-                        let value = meridian_pgtypes::from_text(&of, text.as_bytes(), self.format)?;
+                        let value = self.read_text(&of, &text)?;
                         meridian_pgtypes::to_text(&of, &value, 0, &meridian_pgtypes::Format::default()).unwrap_or(text)
                     }
                     None => text,
@@ -132,14 +133,21 @@ impl Binder<'_> {
                 };
                 let of = to.element().map_or_else(|| to.clone(), |_| to.innermost().clone().array());
                 let sql_type = of.sql_type(digits);
-                let value = ScalarValue::try_from_array(
-                    &meridian_pgtypes::from_text(&sql_type, text.as_bytes(), self.format)?,
-                    0,
-                )?;
+                let value = ScalarValue::try_from_array(&self.read_text(&sql_type, &text)?, 0)?;
                 let value = if sql_type == SqlType::Numeric(None) { narrowed(&value).unwrap_or(value) } else { value };
                 Ok(Expr { typmod: digits, ..Expr::new(Node::Constant(value), of) })
             }
         }
+    }
+
+    /// A cached statement must have no literal whose value follows the clock, such as `'today'`.
+    fn read_text(&self, sql_type: &SqlType, text: &str) -> Result<ArrayRef> {
+        let value = from_text(sql_type, text.as_bytes(), self.format)?;
+        let at_epoch = || from_text(sql_type, text.as_bytes(), &Format { now_us: Some(0), ..self.format.clone() });
+        if self.catalog.is_generic() && *at_epoch()? != *value {
+            return Err(SqlError::unsupported("a literal that reads the clock is not cached"));
+        }
+        Ok(value)
     }
 
     /// The offset of a literal such as `'PST'`, which names no zone of the tz database.

@@ -92,7 +92,7 @@ impl Clock {
     }
 
     /// The clock's value in a statement.
-    pub(crate) fn value(self, environment: &Environment) -> ScalarValue {
+    pub fn value(self, environment: &Environment) -> ScalarValue {
         self.0.time(environment)
     }
 }

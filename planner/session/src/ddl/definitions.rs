@@ -61,7 +61,7 @@ impl DdlExecutor<'_> {
             let statement = WriteStatement::of_query(&*parse_query_text(&view.query)?);
             self.session
                 .planning(&StatementCatalog { is_in_view: false, ..within_view(catalog) })
-                .bind_statement(&statement.tree)?;
+                .bind_statement(statement.tree()?)?;
         }
         if has_check_option(&view.options) { check_takes_check_option(&query) } else { Ok(()) }
     }

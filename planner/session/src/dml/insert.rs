@@ -115,6 +115,9 @@ impl WriteExecutor<'_> {
         given: &[usize],
         context: &WriteContext<'_>,
     ) -> Result<RowMaker, SqlError> {
+        if let Some(cached) = context.generic.and_then(|generic| generic.maker(&self.environment_in(context))) {
+            return Ok(cached);
+        }
         let maker = RowMaker::new(Arc::clone(&writer.table), given.to_vec(), &self.planning_in(context))?;
         Ok(self.for_triggers(maker, TriggerEvent::Insert))
     }
@@ -141,7 +144,7 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<Option<RecordBatch>, SqlError> {
         let Some(written) = &mut writer.returned else { return Ok(None) };
-        let rows = concat_batches(&writer.table.schema.arrow(), &std::mem::take(written))?;
+        let rows = concat_batches(&context.schema_of(&writer.table), &std::mem::take(written))?;
         self.check_views(&insert.checks, &insert.table, &rows, context).await?;
         Ok(Some(rows))
     }

@@ -13,13 +13,15 @@ use datafusion::physical_expr::PhysicalExpr;
 use meridian_hyperfunctions::modifiers::round_array;
 use meridian_pgtypes::records::{pack, unpack, with_elements};
 use meridian_pgtypes::{Format, fit_length, to_text};
+use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::statement::BoundInsert;
 use meridian_planner_binder::statement::BoundSource;
+use meridian_planner_binder::statement::{BoundChange, BoundInsert};
 use meridian_planner_binder::types::EnumType;
 use meridian_planner_binder::types::Enums;
+use meridian_planner_generic::clocks::ClockParameters;
 use meridian_planner_logical::checks::RowCheck;
 use meridian_planner_logical::functions::session;
 use meridian_planner_logical::plan::Planning;
@@ -60,6 +62,7 @@ pub(crate) struct RowMaker {
     pub is_tied_to_statement: bool,
 }
 
+#[derive(Clone)]
 enum Source {
     Given(usize),
     Default(Arc<dyn PhysicalExpr>),
@@ -108,6 +111,39 @@ impl RowMaker {
             is_draft: false,
             defaults_interfere: StateAccess::interfere(&accesses),
             is_tied_to_statement: planning.is_tied_to_statement(),
+        })
+    }
+
+    /// The maker of an UPDATE's new rows; `None` for DELETE.
+    pub(super) fn for_change(change: &BoundChange, planning: &Planning) -> Result<Option<Self>, SqlError> {
+        let Some(assigned) = &change.assigned else { return Ok(None) };
+        let all = 0..change.table.schema.columns.len();
+        let given = all.filter(|position| !assigned.contains(position) || change.computed.contains(position));
+        Self::new(Arc::clone(&change.table), given.collect(), planning).map(Some)
+    }
+
+    /// A copy of a cached maker, with the times of one statement.
+    pub(super) fn for_statement(&self, clocks: &ClockParameters, environment: &Environment) -> Result<Self, SqlError> {
+        let (mut sources, mut checks) = (self.sources.clone(), self.checks.clone());
+        let values = sources.iter_mut().filter_map(|source| match source {
+            Source::Default(value) | Source::Stored(value) => Some(value),
+            Source::Given(_) | Source::Null => None,
+        });
+        for value in values.chain(checks.iter_mut().map(|check| &mut check.condition)) {
+            *value = clocks.bind(value, &self.schema, environment)?;
+        }
+        Ok(Self {
+            table: Arc::clone(&self.table),
+            given: self.given.clone(),
+            sources,
+            condition: None,
+            checks,
+            enums: self.enums.clone(),
+            types: self.types.clone(),
+            inner_enums: self.inner_enums.clone(),
+            schema: Arc::clone(&self.schema),
+            format: Arc::clone(&environment.format),
+            ..*self
         })
     }
 
@@ -344,7 +380,7 @@ fn fit_text(array: ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {
     Ok(Arc::new(fitted.into_iter().collect::<StringArray>()))
 }
 
-fn evaluate(expr: &Arc<dyn PhysicalExpr>, rows: usize) -> Result<ArrayRef, SqlError> {
+pub(super) fn evaluate(expr: &Arc<dyn PhysicalExpr>, rows: usize) -> Result<ArrayRef, SqlError> {
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     let batch = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), vec![], &options)?;
     Ok(expr.evaluate(&batch)?.into_array(rows)?)

@@ -1,8 +1,7 @@
 //! UPDATE and DELETE. A query finds the current rows. They are locked and deleted by their values, and new rows are
 //! inserted in the same transaction. The rows stay on their data nodes (`pushed`), unless the gateway needs them.
 
-mod shippable;
-pub(crate) mod broadcast;
+mod broadcast;
 mod pushed;
 mod locking_read;
 mod single_rows;
@@ -61,6 +60,8 @@ struct SearchPlan {
     computed: Vec<usize>,
     /// Positions in the query of the columns that RETURNING needs from other tables.
     carried: Range<usize>,
+    /// The table's columns.
+    stored: SchemaRef,
     /// The table's columns and the carried ones.
     written: SchemaRef,
     has_returning: bool,
@@ -270,7 +271,7 @@ impl WriteExecutor<'_> {
                 planning.optimize(planning.output(numbered.as_ref().unwrap_or(&change.rows), &context.stored)?)?;
             let spares_twins = may_have_twins(table) && (change.cursor.is_some() || picks_by_chance(&plan)?);
             let query = self.session.uncut_plan(&plan, context.cancel).await?;
-            if let CacheLookup::Failed(fingerprint) = lookup {
+            if let (CacheLookup::Failed, Some((fingerprint, _))) = (&lookup, context.cacheable) {
                 self.session.gateway.plans.note_failure(fingerprint);
             }
             (query, spares_twins, false)
@@ -279,19 +280,31 @@ impl WriteExecutor<'_> {
         let first_carried = width + usize::from(is_numbered);
         let carried = first_carried..first_carried + change.carried_count;
         let computed = change.computed.clone();
-        let maker = change.assigned.as_ref().map(|assigned| {
-            let given = (0..width).filter(|position| !assigned.contains(position) || computed.contains(position));
-            RowMaker::new(Arc::clone(table), given.collect(), &planning)
-        });
-        let maker = maker.transpose()?.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
+        let maker = match context.generic.and_then(|generic| generic.maker(planning.environment())) {
+            None => RowMaker::for_change(change, &planning)?,
+            cached => cached,
+        };
+        let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
+        let stored = context.schema_of(table);
         let mut written =
-            if maker.as_ref().is_some_and(RowMaker::is_draft) { loose_columns(table)?.1 } else { table.schema.arrow() };
+            if maker.as_ref().is_some_and(RowMaker::is_draft) { loose_columns(table)?.1 } else { Arc::clone(&stored) };
         if !carried.is_empty() {
             let carried = numbered_fields(&query.schema().fields()[carried.clone()]);
             written = Arc::new(Schema::new([&written.fields()[..], &carried.fields()[..]].concat()));
         }
         let has_returning = change.returning.is_some();
-        Ok(SearchPlan { query, is_ready, maker, computed, carried, written, has_returning, spares_twins, was_kept })
+        Ok(SearchPlan {
+            query,
+            is_ready,
+            maker,
+            computed,
+            carried,
+            stored,
+            written,
+            has_returning,
+            spares_twins,
+            was_kept,
+        })
     }
 
     /// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
@@ -377,18 +390,17 @@ impl Search {
                 }
                 grown => grown?,
             }
-            gone.push(whole_rows(&self.table, batch.columns()[..width].to_vec(), batch.num_rows())?);
+            let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
+            let old = batch.columns()[..width].to_vec();
+            gone.push(RecordBatch::try_new_with_options(Arc::clone(&self.plan.stored), old, &options)?);
             written.push(self.written_rows(&batch)?);
         }
-        let gone = concat_batches(&self.table.schema.arrow(), &gone)?;
-        let written = concat_batches(
-            &self.plan.written,
-            written.iter().filter(|_| self.plan.maker.is_some() || self.plan.has_returning),
-        )?;
-        let come = if self.plan.maker.is_some() {
-            written.project(&(0..width).collect::<Vec<_>>())?
-        } else {
-            gone.slice(0, 0)
+        written.retain(|_| self.plan.maker.is_some() || self.plan.has_returning);
+        let (gone, written) = (concatenated(&self.plan.stored, gone)?, concatenated(&self.plan.written, written)?);
+        let come = match self.plan.maker {
+            None => gone.slice(0, 0),
+            Some(_) if self.plan.carried.is_empty() => written.clone(),
+            Some(_) => written.project(&(0..width).collect::<Vec<_>>())?,
         };
         Ok(Changed { gone, come, written, splits_twins: false })
     }
@@ -419,6 +431,11 @@ impl Search {
         self.has_repeated |= is_first.contains(&false);
         Ok(filter_record_batch(&batch, &BooleanArray::from(is_first))?)
     }
+}
+
+/// All batches must have this schema.
+fn concatenated(schema: &SchemaRef, batches: Vec<RecordBatch>) -> Result<RecordBatch, SqlError> {
+    <[_; 1]>::try_from(batches).map_or_else(|batches| Ok(concat_batches(schema, &batches)?), |[only]| Ok(only))
 }
 
 /// Whether a volatile function may have a say in which rows the query returns.

@@ -1,7 +1,8 @@
 //! The state that the plans of one writing statement share, and the planning of its bound queries.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
@@ -15,10 +16,12 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_syntax::fingerprint::Fingerprint;
+use meridian_proto::catalog::Table;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::executor::WriteExecutor;
+use super::generic_write::GenericWrite;
 use super::routine_host::RoutineHost;
 use crate::plan_cache::Asked;
 use crate::query::PlannedQuery;
@@ -33,21 +36,26 @@ pub(crate) struct WriteContext<'a> {
     /// The statement's text, and the query whose plan it finds in the cache.
     pub cacheable: Option<(&'a Fingerprint, &'a OutputQuery)>,
     pub(super) environment: OnceLock<Arc<Environment>>,
+    /// The cached write from which the statement was bound.
+    pub(super) generic: Option<&'a GenericWrite>,
+    /// The plan cache's answer for the cacheable query, if it was asked before the statement began.
+    pub(super) early_lookup: Mutex<Option<CacheLookup>>,
 }
 
 /// A statement that has its table locks and privileges, with the snapshot at which it was bound.
 pub(crate) struct LockedWrite {
     pub bound: BoundStatement,
+    pub generic: Option<Arc<GenericWrite>>,
     pub snapshot: StatementSnapshot,
     pub catalog: StatementCatalog,
     pub environment: Arc<Environment>,
 }
 
-pub(super) enum CacheLookup<'a> {
+pub(super) enum CacheLookup {
     Found(PlannedQuery),
     Missing,
     /// The cache has failed. That counts against this shape only if the statement itself can be planned.
-    Failed(&'a Fingerprint),
+    Failed,
 }
 
 impl<'a> WriteContext<'a> {
@@ -63,12 +71,24 @@ impl<'a> WriteContext<'a> {
             stored: StoredRows::default(),
             cacheable: None,
             environment: OnceLock::new(),
+            generic: None,
+            early_lookup: Mutex::default(),
         }
+    }
+
+    /// The Arrow schema of the statement's target.
+    pub(super) fn schema_of(&self, target: &Table) -> SchemaRef {
+        self.generic.map_or_else(|| target.schema.arrow(), |generic| Arc::clone(&generic.schema))
     }
 
     /// The context of the queries that read these rows in place of FROM.
     pub(super) fn with_input(&self, input: Arc<dyn TableProvider>) -> Self {
-        Self { stored: self.stored.with_input(input), environment: self.environment.clone(), ..*self }
+        Self {
+            stored: self.stored.with_input(input),
+            environment: self.environment.clone(),
+            early_lookup: Mutex::default(),
+            ..*self
+        }
     }
 }
 
@@ -78,7 +98,7 @@ impl WriteExecutor<'_> {
     }
 
     /// All plans get the same clocks. A trigger may have opened a transaction or changed settings, though.
-    fn environment_in(&self, context: &WriteContext<'_>) -> Arc<Environment> {
+    pub(super) fn environment_in(&self, context: &WriteContext<'_>) -> Arc<Environment> {
         let first = context.environment.get_or_init(|| self.session.environment());
         if !self.session.code_context().has_run_code {
             return Arc::clone(first);
@@ -117,23 +137,26 @@ impl WriteExecutor<'_> {
             return Ok(planned.plan);
         }
         let planned = self.plan_output(rows, context).await?;
-        if let CacheLookup::Failed(fingerprint) = lookup {
+        if let (CacheLookup::Failed, Some((fingerprint, _))) = (lookup, context.cacheable) {
             self.session.gateway.plans.note_failure(fingerprint);
         }
         Ok(planned.plan)
     }
 
-    pub(super) async fn cached_plan<'a>(
+    pub(super) async fn cached_plan(
         &self,
         rows: &OutputQuery,
-        context: &WriteContext<'a>,
-    ) -> Result<CacheLookup<'a>, SqlError> {
+        context: &WriteContext<'_>,
+    ) -> Result<CacheLookup, SqlError> {
         let WriteContext { catalog, parameters, cancel, .. } = *context;
         // A cached plan must not depend on a user's type, or on tables that only this transaction has changed.
         let may_be_cached =
             self.session.keeps_plans() && catalog.overlay.is_empty() && !rows.uses.iter().any(has_user_type);
         let cacheable = context.cacheable.filter(|(_, query)| may_be_cached && std::ptr::eq(*query, rows));
         let Some((fingerprint, _)) = cacheable else { return Ok(CacheLookup::Missing) };
+        if let Some(lookup) = context.early_lookup.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            return Ok(lookup);
+        }
         let asked = Asked {
             fingerprint,
             parameters,
@@ -147,7 +170,7 @@ impl WriteExecutor<'_> {
             Ok(planned) => Ok(planned.map_or(CacheLookup::Missing, CacheLookup::Found)),
             Err(error) => {
                 debug!(%error, "the cached plan of a write was not used");
-                check(cancel).map(|()| CacheLookup::Failed(fingerprint))
+                check(cancel).map(|()| CacheLookup::Failed)
             }
         }
     }

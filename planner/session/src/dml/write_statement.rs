@@ -20,15 +20,16 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, WITH_CHECK_OPTION_VIOLATION};
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
+use super::cached_binding::WriteBinding;
 use super::executor::WriteExecutor;
 use super::routine_host::RoutineHost;
-use super::write_context::{LockedWrite, WriteContext};
+use super::write_context::{CacheLookup, LockedWrite, WriteContext};
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 
 /// Binds a statement against a catalog. The statement's plans get the same environment.
 type Binding<'a> =
-    &'a (dyn Fn(&Session, &StatementCatalog) -> (Result<BoundStatement, SqlError>, Arc<Environment>) + Sync);
+    &'a (dyn Fn(&Session, &StatementCatalog) -> (Result<WriteBinding, SqlError>, Arc<Environment>) + Sync);
 
 impl WriteExecutor<'_> {
     pub(crate) async fn write(
@@ -57,11 +58,18 @@ impl WriteExecutor<'_> {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let LockedWrite { bound, snapshot, catalog, environment } =
-            self.bind_and_lock(syntax, parameters, cancel).await?;
+        let bind = |session: &Session, catalog: &StatementCatalog| {
+            let environment = session.environment();
+            (session.bind_cached(syntax, parameters, catalog, &environment), environment)
+        };
+        let mut locked = self.lock_bound(&bind, cancel).await?;
+        let early_lookup = self.find_query(&mut locked, syntax, parameters, cancel).await?;
+        let LockedWrite { bound, generic, snapshot, catalog, environment } = locked;
         let mut context = WriteContext::new(&catalog, parameters, cancel);
         context.environment = environment.into();
-        context.cacheable = syntax.fingerprint().zip(bound.cacheable_query());
+        context.cacheable = syntax.fingerprint().and_then(|fingerprint| Some((fingerprint, bound.cacheable_query()?)));
+        context.generic = generic.as_deref();
+        context.early_lookup = early_lookup.into();
         let outcome = match syntax {
             _ if bound.has_steps() || matches!(bound.main, BoundOperation::Merge(_)) => {
                 Box::pin(self.run_steps(&bound, &mut context, snapshot)).await
@@ -72,6 +80,26 @@ impl WriteExecutor<'_> {
             _ => self.run_single(&bound, None, &mut context, snapshot).await,
         };
         self.end_writes(outcome, &catalog, cancel).await.map_err(|error| without_hidden_values(error, &bound, &catalog))
+    }
+
+    /// A cached UPDATE or DELETE has no query. It needs a cached plan, or else the binder after all.
+    async fn find_query(
+        &self,
+        locked: &mut LockedWrite,
+        syntax: WriteSyntax<'_>,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Option<CacheLookup>, SqlError> {
+        let (BoundOperation::Change(change), Some(_)) = (&locked.bound.main, &locked.generic) else { return Ok(None) };
+        let mut context = WriteContext::new(&locked.catalog, parameters, cancel);
+        context.environment = Arc::clone(&locked.environment).into();
+        context.cacheable = syntax.fingerprint().zip(Some(&change.rows));
+        let lookup = Box::pin(self.cached_plan(&change.rows, &context)).await?;
+        if !matches!(lookup, CacheLookup::Found(_)) {
+            let bound = self.planning_in(&context).with_parameters(parameters).bind_write(syntax);
+            (locked.bound, locked.generic) = (self.authorized(bound, &mut locked.catalog)?, None);
+        }
+        Ok(Some(lookup))
     }
 
     /// The columns of the query of a CREATE TABLE AS.
@@ -107,9 +135,9 @@ impl WriteExecutor<'_> {
             let mut catalog = catalog.clone();
             Arc::make_mut(&mut catalog.overlay).dropped.push(table.id);
             let planning = session.planning(&catalog).with_parameters(parameters);
-            (planning.bind_table_rows(table, &query), Arc::clone(planning.environment()))
+            (planning.bind_table_rows(table, &query).map(WriteBinding::from), Arc::clone(planning.environment()))
         };
-        let LockedWrite { bound, snapshot, mut catalog, environment } = self.lock_bound(&bind, cancel).await?;
+        let LockedWrite { bound, snapshot, mut catalog, environment, .. } = self.lock_bound(&bind, cancel).await?;
         Arc::make_mut(&mut catalog.overlay).dropped.push(table.id);
         let mut context = WriteContext::new(&catalog, parameters, cancel);
         context.environment = environment.into();
@@ -129,7 +157,7 @@ impl WriteExecutor<'_> {
     ) -> Result<LockedWrite, SqlError> {
         let bind = |session: &Session, catalog: &StatementCatalog| {
             let planning = session.planning(catalog).with_parameters(parameters);
-            (planning.bind_write(syntax), Arc::clone(planning.environment()))
+            (planning.bind_write(syntax).map(WriteBinding::from), Arc::clone(planning.environment()))
         };
         self.lock_bound(&bind, cancel).await
     }
@@ -139,18 +167,20 @@ impl WriteExecutor<'_> {
             let (bound, environment) = bind(session, catalog);
             let locks = match &bound {
                 _ if environment.read_only => Vec::new(),
-                Ok(bound) => bound.table_uses().map(|used| (used.table.id, used.lock)).collect(),
+                Ok(binding) => binding.bound.table_uses().map(|used| (used.table.id, used.lock)).collect(),
                 // The holder of a lock may be adding the very column that is missing.
                 Err(_) => catalog.named.ids().into_iter().map(|table| (table, LockMode::RowShare)).collect(),
             };
             ((bound, environment), locks)
         };
         let (snapshot, mut catalog, (bound, environment)) = self.session.snapshot_with_locks(bind, cancel).await?;
+        let generic = bound.as_ref().ok().and_then(|binding| binding.generic.clone());
+        let bound = bound.map(|binding| binding.bound);
         if let Some(command) = bound.iter().flat_map(BoundStatement::operations).find_map(BoundOperation::command) {
             self.session.check_may_write(command)?;
         }
         let bound = self.authorized(bound, &mut catalog)?;
-        Ok(LockedWrite { bound, snapshot, catalog, environment })
+        Ok(LockedWrite { bound, generic, snapshot, catalog, environment })
     }
 
     /// Checks that the role may run all operations of a statement.

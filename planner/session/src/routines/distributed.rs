@@ -116,7 +116,7 @@ impl RoutineExecutor<'_> {
             Statement::Query(query) => !LoneCall::is_possible(query),
             Statement::Change(change) => {
                 let catalog = self.session.current_catalog();
-                let bound = self.session.planning(&catalog).bind_statement(&change.tree);
+                let bound = change.tree().and_then(|tree| self.session.planning(&catalog).bind_statement(tree));
                 bound.is_ok_and(|bound| bound.table_uses().any(|used| used.table.hypertable().is_some()))
             }
             _ => false,

@@ -170,7 +170,7 @@ impl Session {
             }
             self.cursors.end_since(cursor_mark);
             if let Some(mark) = mark {
-                self.go_back(mark).await?;
+                Box::pin(self.go_back(mark)).await?;
             }
             cancellable(cancel, Box::pin(self.wait_for_turn(attempts))).await?;
         }

@@ -27,14 +27,16 @@ impl Statement {
             Self::Explain { statement, .. } => **statement = statement.in_scope(key, cells)?,
             Self::Query(query) => *query = query.in_scope(key),
             Self::Insert(insert) => {
-                let Insert { fingerprint, source, .. } = Arc::make_mut(insert);
+                let Insert { fingerprint, source, shape, .. } = Arc::make_mut(insert);
+                *shape = None;
                 *fingerprint = fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key).into());
                 if let InsertSource::Values(values, _) = source {
                     *values = cells(values)?.into();
                 }
             }
             Self::LockingQuery(write) | Self::Change(write) | Self::Merge(write) | Self::Steps(write) => {
-                let WriteStatement { fingerprint, .. } = Arc::make_mut(write);
+                let WriteStatement { fingerprint, has_shape, .. } = Arc::make_mut(write);
+                *has_shape = false;
                 *fingerprint = fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key));
             }
             _ => {}

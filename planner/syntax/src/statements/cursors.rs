@@ -42,7 +42,7 @@ pub(crate) fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         Statement::LockingQuery(_) if holds || scrolls => {
             Err(SqlError::unsupported("a cursor with FOR UPDATE cannot have SCROLL or WITH HOLD"))
         }
-        Statement::LockingQuery(ref locking) if let sqlparser::ast::Statement::Query(tree) = &locking.tree => {
+        Statement::LockingQuery(ref locking) if let sqlparser::ast::Statement::Query(tree) = locking.tree()? => {
             let query = Query::of_tree(tree.clone().into());
             Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()))
         }

@@ -24,6 +24,10 @@ pub struct Insert {
     pub returning: Option<Vec<ast::SelectItem>>,
     /// The key of the source's cached plan; `None` for VALUES.
     pub fingerprint: Option<Arc<Fingerprint>>,
+    /// The text without the constants of VALUES, which is the key of the cached binding.
+    pub shape: Option<String>,
+    /// Whether the trees are those of an earlier text, to which their positions refer.
+    pub is_from_cache: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -73,7 +77,17 @@ impl Insert {
             Some(_) => return Err(foreign_form()),
         };
         let columns = InsertColumns::try_new(&insert.columns)?;
-        Ok(Self { with, target, columns, source, conflict, returning: insert.returning, fingerprint: None })
+        Ok(Self {
+            with,
+            target,
+            columns,
+            source,
+            conflict,
+            returning: insert.returning,
+            fingerprint: None,
+            shape: None,
+            is_from_cache: false,
+        })
     }
 
     /// `INSERT INTO table query`.
@@ -86,7 +100,15 @@ impl Insert {
             conflict: None,
             returning: None,
             fingerprint: None,
+            shape: None,
+            is_from_cache: false,
         }
+    }
+
+    /// The statement with one row, which has NULL for each constant and parameter.
+    pub fn without_constants(&self) -> Option<Self> {
+        let source = InsertSource::Values(self.simple_values()?.without_constants().into(), None);
+        Some(Self { source, shape: None, ..self.clone() })
     }
 
     /// The rows, if each cell is a whole column and has no subquery. Only such rows can take the fast paths.

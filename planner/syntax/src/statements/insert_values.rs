@@ -2,6 +2,7 @@
 //! the text, without tokens and without a syntax tree.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
@@ -52,7 +53,58 @@ pub enum Cell {
     Number(Range<u32>),
     /// A parameter, counted from 1.
     Parameter(usize),
-    Expression(Box<ast::Expr>),
+    Expression(Arc<ast::Expr>),
+}
+
+/// Rows whose expressions are not parsed yet.
+pub(crate) struct ScannedRows<'a> {
+    values: Values,
+    columns: Vec<ScannedColumn<'a>>,
+    /// The text behind the rows.
+    pub rest: &'a str,
+}
+
+#[derive(Default)]
+struct ScannedColumn<'a> {
+    /// The cast of the first value that is not NULL.
+    cast: Option<&'a str>,
+    /// The expression that all rows have.
+    expression: Option<&'a str>,
+}
+
+impl Cell {
+    pub fn is_computed(&self) -> bool {
+        matches!(self, Self::Default | Self::Expression(_))
+    }
+}
+
+impl ScannedRows<'_> {
+    pub fn row_count(&self) -> usize {
+        self.values.rows
+    }
+
+    pub fn has_expressions(&self) -> bool {
+        self.columns.iter().any(|column| column.expression.is_some())
+    }
+
+    /// The texts of the first row's cells; empty for constants and parameters.
+    pub fn columns(&self) -> impl Iterator<Item = &str> {
+        let cells = self.columns.iter().zip(&self.values.cells);
+        cells.map(|(column, cell)| column.expression.unwrap_or(if cell.is_computed() { "DEFAULT" } else { "" }))
+    }
+
+    /// The rows with the trees of the first row of `parsed`; `None` if the parser has seen other cells.
+    pub fn with_expressions_of(self, parsed: &Values) -> Option<Values> {
+        let mut values = Values { has_query: parsed.has_query, ..self.values };
+        for (index, _) in self.columns.iter().enumerate().filter(|(_, column)| column.expression.is_some()) {
+            let tree = parsed
+                .cells
+                .get(index)
+                .filter(|cell| matches!(cell, Cell::Expression(_)) && parsed.width == values.width)?;
+            values.cells[index..].iter_mut().step_by(values.width).for_each(|cell| cell.clone_from(tree));
+        }
+        Some(values)
+    }
 }
 
 impl Values {
@@ -63,59 +115,53 @@ impl Values {
         for expr in rows.into_iter().flatten() {
             let cell = values.constant(&expr).unwrap_or_else(|| {
                 values.has_query |= has_query(&expr);
-                Cell::Expression(Box::new(expr))
+                Cell::Expression(Arc::new(expr))
             });
             values.cells.push(cell);
         }
         Ok(values)
     }
 
-    /// Reads rows of constants and parameters from the start of a text, and returns the text behind them. `None` for
-    /// anything else, which is left to the parser.
-    pub(crate) fn scan(text: &str) -> Option<(Self, &str)> {
+    /// Reads rows from the start of a text. A column has constants and parameters, or one expression in all rows.
+    /// `None` for anything else, which is left to the parser.
+    pub(crate) fn scan(text: &str) -> Option<ScannedRows<'_>> {
         u32::try_from(text.len()).ok()?;
-        let mut values = Self { text: String::with_capacity(text.len()), ..Self::default() };
-        let (mut rest, mut casts) = (text, Vec::new());
+        let cells = Vec::with_capacity((text.len() / 4).min(CHECKPOINT_CELLS));
+        let mut values = Self { text: String::with_capacity(text.len()), cells, ..Self::default() };
+        let (mut rest, mut columns) = (text, Vec::new());
         loop {
-            rest = values.scan_row(rest.trim_ascii_start().strip_prefix('(')?, &mut casts)?.trim_ascii_start();
-            (values.rows, values.width) = (values.rows + 1, casts.len());
+            rest = values.scan_row(rest.trim_ascii_start().strip_prefix('(')?, &mut columns)?.trim_ascii_start();
+            (values.rows, values.width) = (values.rows + 1, columns.len());
             if values.cells.len() != values.rows * values.width {
                 return None;
             }
             let Some(next) = rest.strip_prefix(',') else { break };
             rest = next;
         }
-        for cast in casts {
-            values.casts.push(match cast {
-                None | Some("") => None,
-                Some(name) => Some(SqlType::parse(name).filter(|of| !matches!(of, SqlType::Char(_)))?),
-            });
+        values.casts = vec![None; values.width];
+        for (column, cast) in columns.iter().zip(&mut values.casts) {
+            if let Some(name) = column.cast.filter(|name| !name.is_empty()) {
+                *cast = Some(SqlType::parse(name).filter(|sql_type| !matches!(sql_type, SqlType::Char(_)))?);
+            }
         }
-        Some((values, rest))
+        Some(ScannedRows { values, columns, rest })
     }
 
-    /// Reads cells up to the closing parenthesis. `casts` has the cast of each column's first value that is not NULL.
-    fn scan_row<'a>(&mut self, mut rest: &'a str, casts: &mut Vec<Option<&'a str>>) -> Option<&'a str> {
-        for column in 0.. {
-            let (cell, behind) = self.scan_cell(rest.trim_ascii_start())?;
-            rest = behind.trim_ascii_start();
-            let mut cast = "";
-            if let Some(name) = rest.strip_prefix("::") {
-                (cast, rest) = name.split_at(
-                    name.bytes()
-                        .take(CAST_BYTES_MAX + 1)
-                        .position(|byte| matches!(byte, b',' | b')'))
-                        .filter(|end| *end > 0)?,
-                );
-            }
+    /// Reads cells up to the closing parenthesis.
+    fn scan_row<'a>(&mut self, mut rest: &'a str, columns: &mut Vec<ScannedColumn<'a>>) -> Option<&'a str> {
+        for index in 0.. {
+            let text = rest.trim_ascii_start();
             if self.rows == 0 {
-                casts.push(None);
+                columns.push(ScannedColumn::default());
             }
-            let known = casts.get_mut(column)?;
-            let expected = if matches!(cell, Cell::Null | Cell::Default) { "" } else { *known.get_or_insert(cast) };
-            if cast != expected {
-                return None;
+            let column = columns.get_mut(index)?;
+            let constant = if column.expression.is_none() { self.scan_constant(text, &mut column.cast) } else { None };
+            if constant.is_none() && self.rows == 0 {
+                *column = ScannedColumn { cast: None, expression: Some(expression_at(text)?) };
             }
+            let (cell, behind) =
+                constant.or_else(|| Some((Cell::Null, text.strip_prefix(column.expression?)?.trim_ascii_start())))?;
+            rest = behind;
             self.cells.push(cell);
             if self.cells.len().is_multiple_of(CHECKPOINT_CELLS) {
                 checkpoint();
@@ -124,6 +170,18 @@ impl Values {
             rest = next;
         }
         rest.strip_prefix(')')
+    }
+
+    /// Reads a whole cell, which must have the cast of its column.
+    fn scan_constant<'a>(&mut self, text: &'a str, known_cast: &mut Option<&'a str>) -> Option<(Cell, &'a str)> {
+        let (cell, behind) = self.scan_cell(text)?;
+        let (mut cast, mut rest) = ("", behind.trim_ascii_start());
+        if let Some(name) = rest.strip_prefix("::") {
+            let end = name.bytes().take(CAST_BYTES_MAX + 1).position(|byte| matches!(byte, b',' | b')'));
+            (cast, rest) = name.split_at(end.filter(|end| *end > 0)?);
+        }
+        let expected = if matches!(cell, Cell::Null | Cell::Default) { "" } else { *known_cast.get_or_insert(cast) };
+        (cast == expected && matches!(rest.as_bytes(), [b',' | b')', ..])).then_some((cell, rest))
     }
 
     fn scan_cell<'a>(&mut self, text: &'a str) -> Option<(Cell, &'a str)> {
@@ -202,6 +260,33 @@ impl Values {
             })
         };
         Self { rows: self.rows * executions, cells: (0..executions).flat_map(of_execution).collect(), ..self.clone() }
+    }
+
+    pub(crate) fn without_constants(&self) -> Self {
+        let cells =
+            self.cells[..self.width].iter().map(|cell| if cell.is_computed() { cell.clone() } else { Cell::Null });
+        Self { rows: 1, width: self.width, cells: cells.collect(), casts: vec![None; self.width], ..Self::default() }
+    }
+
+    /// Appends what decides the types of the parameters beside the shape: their places, the casts, and the kinds of the
+    /// other cells. `None` for long lists.
+    pub fn push_layout(&self, key: &mut Vec<u8>) -> Option<()> {
+        key.extend(u16::try_from(self.cells.len()).ok()?.to_le_bytes());
+        for cell in &self.cells {
+            match cell {
+                Cell::Default => key.push(0),
+                Cell::Null => key.push(1),
+                Cell::Bool(_) => key.push(2),
+                Cell::Text(_) => key.push(3),
+                Cell::Number(_) => key.push(4),
+                Cell::Expression(_) => key.push(5),
+                Cell::Parameter(number) => {
+                    key.extend([6].into_iter().chain(u16::try_from(*number).ok()?.to_le_bytes()))
+                }
+            }
+        }
+        key.extend(self.casts.iter().flat_map(|cast| cast.as_ref().map_or(0, SqlType::oid).to_le_bytes()));
+        Some(())
     }
 
     pub fn has_variables(&self) -> bool {
@@ -291,6 +376,25 @@ impl Values {
     }
 }
 
+/// The text up to the end of a cell. `None` if only a tokenizer can find that end.
+fn expression_at(text: &str) -> Option<&str> {
+    let (bytes, mut depth, mut is_quoted) = (text.as_bytes(), 0_usize, false);
+    for at in 0..bytes.len() {
+        match bytes[at..] {
+            [b'\\', ..] => return None,
+            [b'\'', ..] => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            [b'$', b'0'..=b'9', ..] => {}
+            [b'"' | b'$' | b';', ..] | [b'-', b'-', ..] | [b'/', b'*', ..] => return None,
+            [b',' | b')', ..] if depth == 0 => return (at > 0).then(|| text[..at].trim_ascii_end()),
+            [b'(' | b'[', ..] => depth += 1,
+            [b')' | b']', ..] => depth = depth.checked_sub(1)?,
+            _ => {}
+        }
+    }
+    None
+}
+
 fn common_width<T>(rows: &[Vec<T>]) -> Result<usize, SqlError> {
     let width = rows.first().map_or(0, Vec::len);
     if rows.iter().any(|row| row.len() != width) {
@@ -322,7 +426,7 @@ mod tests {
 
     #[test]
     fn constants_are_read_as_the_parser_reads_them() {
-        let (values, rest) =
+        let ScannedRows { values, rest, .. } =
             Values::scan(" ('it''s)', -1.5e-3 ,NULL,$2::int),\n('', -0, true, $3::int) RETURNING a").unwrap();
         let shown = |at: usize| values.expression(at / 4, at % 4).unwrap().unwrap().to_string();
         let expected = ["'it''s)'", "-1.5e-3", "NULL", "$2::INTEGER", "''", "0", "true", "$3::INTEGER"];
@@ -349,6 +453,11 @@ mod tests {
             "(é)",
             "(1),",
         ] {
+            assert!(Values::scan(text).is_none_or(|rows| rows.has_expressions()), "{text}");
+        }
+        for text in
+            ["(f()),(g())", "(f()),(f()+1)", "(1),(f())", "(f()),(1)", "(f($$)$$))", "(f(E'\\')'))", "(f(/*)*/))"]
+        {
             assert!(Values::scan(text).is_none(), "{text}");
         }
     }

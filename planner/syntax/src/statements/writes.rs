@@ -1,33 +1,51 @@
 //! Parses statements that write or lock rows.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::interruptible;
 use sqlparser::ast;
+use sqlparser::tokenizer::Token;
 
 use super::insert::{Insert, InsertSource};
-use super::insert_values::Values;
 use super::update_delete::ChangeClauses;
 use crate::fingerprint::Fingerprint;
+use crate::ignored_clauses::has_ignored;
 use crate::statement::Statement;
-use crate::tokens::{Cursor, tokenize};
-use crate::trees::parse_sql;
+use crate::tokens::Cursor;
+use crate::trees::{parse_client_statement, parse_sql};
 use crate::walk::Walk;
 
 /// A statement that writes or locks rows, other than a single INSERT.
 #[derive(Clone, Debug)]
 pub struct WriteStatement {
-    pub tree: ast::Statement,
+    tree: OnceLock<Box<ast::Statement>>,
     /// The key of the cached plan.
     pub fingerprint: Option<Fingerprint>,
     pub has_returning: bool,
+    /// Whether the fingerprint covers a whole UPDATE or DELETE, and so also finds its cached binding.
+    pub(crate) has_shape: bool,
 }
 
 impl WriteStatement {
     /// A query that has row locks, or a write in WITH.
     pub fn of_query(query: &ast::Query) -> Self {
-        Self { tree: ast::Statement::Query(Box::new(query.clone())), fingerprint: None, has_returning: false }
+        let tree = Box::new(ast::Statement::Query(Box::new(query.clone()))).into();
+        Self { tree, fingerprint: None, has_returning: false, has_shape: false }
+    }
+
+    pub(crate) fn unparsed(fingerprint: Fingerprint, has_returning: bool) -> Self {
+        Self { tree: OnceLock::new(), fingerprint: Some(fingerprint), has_returning, has_shape: true }
+    }
+
+    /// The syntax tree, parsed when it is first needed.
+    pub fn tree(&self) -> Result<&ast::Statement, SqlError> {
+        if let Some(tree) = self.tree.get() {
+            return Ok(tree);
+        }
+        let tree = interruptible(|| parse_client_statement(self.fingerprint.as_ref().map_or("", Fingerprint::text)))?;
+        Ok(self.tree.get_or_init(|| Box::new(tree)))
     }
 }
 
@@ -45,6 +63,31 @@ impl<'a> WriteSyntax<'a> {
             Self::Other(write) => write.fingerprint.as_ref(),
         }
     }
+
+    /// The text without its constants, if the statement's binding may be cached.
+    pub fn shape(self) -> Option<&'a str> {
+        match self {
+            Self::Insert(insert) => insert.shape.as_deref(),
+            Self::Other(write) => write.fingerprint.as_ref().filter(|_| write.has_shape).map(Fingerprint::shape),
+        }
+    }
+
+    pub fn was_parsed(self) -> bool {
+        match self {
+            Self::Insert(insert) => !insert.is_from_cache,
+            Self::Other(write) => write.tree.get().is_some(),
+        }
+    }
+
+    /// The part of the statement by which later texts of its shape are read.
+    pub fn model(self) -> Option<Statement> {
+        Some(match self {
+            Self::Insert(insert) => Statement::Insert(insert.without_constants()?.into()),
+            Self::Other(write) => {
+                Statement::Change(WriteStatement::unparsed(write.fingerprint.clone()?, write.has_returning).into())
+            }
+        })
+    }
 }
 
 impl Statement {
@@ -57,25 +100,6 @@ impl Statement {
             _ => None,
         }
     }
-}
-
-/// Reads a text that is one INSERT of constants and parameters. Only the words around its rows are parsed.
-pub(crate) fn plain_insert(text: &str) -> Option<Statement> {
-    text.trim_ascii_start().get(..6).filter(|word| word.eq_ignore_ascii_case("insert"))?;
-    let is_keyword =
-        |word: &[u8]| (word[0] == b')' || word[0].is_ascii_whitespace()) && word[1..].eq_ignore_ascii_case(b"values");
-    let (head, rows) = text.split_at(text.as_bytes().windows(7).position(is_keyword)? + 7);
-    // The word must not lie in a comment or a name.
-    if head.contains(['\'', '-', '/', '$', ';']) || head.matches('"').count() % 2 == 1 {
-        return None;
-    }
-    let (values, tail) = Values::scan(rows)?;
-    let short = format!("{head} (DEFAULT) {tail}");
-    let [tokens] = <[_; 1]>::try_from(crate::tokens::split(tokenize(&short).ok()?)).ok()?;
-    let Statement::Insert(insert) = parse_write(&mut Cursor::new(&short, &tokens)).ok()? else { return None };
-    let is_whole = matches!(&insert.source, InsertSource::Values(parsed, None) if parsed.rows == 1);
-    let source = InsertSource::Values(values.into(), None);
-    is_whole.then(|| Statement::Insert(Insert { source, ..Arc::unwrap_or_clone(insert) }.into()))
 }
 
 /// Parses INSERT, UPDATE, DELETE or MERGE.
@@ -144,8 +168,9 @@ pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statemen
         tree => {
             let is_single =
                 operation_count == 1 && matches!(&tree, ast::Statement::Update(_) | ast::Statement::Delete(_));
-            let fingerprint = fingerprint_of(cursor, has_returning && is_single);
-            Ok(variant(Arc::new(WriteStatement { tree, fingerprint, has_returning })))
+            let is_cut = has_returning && is_single && !returns_only_names(cursor);
+            let (fingerprint, has_shape) = (fingerprint_of(cursor, is_cut), is_single && !is_cut && !has_ignored());
+            Ok(variant(Arc::new(WriteStatement { tree: Box::new(tree).into(), fingerprint, has_returning, has_shape })))
         }
     }
 }
@@ -156,6 +181,12 @@ fn single_insert(insert: ast::Insert, with: Option<ast::With>, cursor: &Cursor) 
         insert.fingerprint = fingerprint_of(cursor, insert.returning.is_some()).map(Arc::new);
     }
     Ok(Statement::Insert(insert.into()))
+}
+
+fn returns_only_names(cursor: &Cursor) -> bool {
+    let tokens = cursor.rest().iter().enumerate();
+    let mut list = tokens.skip_while(|(at, _)| !cursor.is_word_at(*at, "returning")).map(|(_, token)| &token.token);
+    list.all(|token| matches!(token, Token::Word(_) | Token::Comma | Token::Period | Token::Mul))
 }
 
 /// A cached plan only finds rows, so a RETURNING at the statement's end is no part of its key.

@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::compute::{concat_batches, filter_record_batch, sort_to_indices, take_record_batch};
-use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
-use datafusion::common::DFSchema;
-use datafusion::physical_expr::PhysicalExpr;
+use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use futures::TryStreamExt;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
@@ -14,13 +12,14 @@ use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundConflict, ConflictUpdate};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Planning;
-use meridian_planner_logical::spool::{StoredRows, in_memory, numbered_fields};
+use meridian_planner_logical::spool::{StoredRows, in_memory};
 use meridian_planner_physical::rules::distribute;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
 use super::ConstraintChecker;
+use crate::dml::compiled_conflict::{CompiledConflict, ConflictValues};
 use crate::dml::executor::WriteExecutor;
 use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
@@ -42,16 +41,9 @@ struct Update {
 }
 
 enum NewValues {
-    Compiled(Compiled),
+    Compiled(ConflictValues),
     /// For a clause with subqueries.
     Queried(Box<Queried>),
-}
-
-/// Expressions over the columns of the existing row, followed by those of the offered one.
-struct Compiled {
-    values: Vec<Arc<dyn PhysicalExpr>>,
-    condition: Option<Arc<dyn PhysicalExpr>>,
-    schema: SchemaRef,
 }
 
 struct Queried {
@@ -73,18 +65,15 @@ impl Upsert {
         context: &WriteContext<'_>,
     ) -> Result<Self, SqlError> {
         let planning = executor.planning_in(context);
-        let arbiters = planning.arbiters(table, &conflict.key)?;
-        let Some(ConflictUpdate { assigned, rows }) = &conflict.update else {
+        let cached = context.generic.and_then(|generic| generic.conflict(planning.environment()));
+        let CompiledConflict { arbiters, values, maker } =
+            cached.map_or_else(|| CompiledConflict::try_new(conflict, table, &planning), Ok)?;
+        let Some((ConflictUpdate { assigned, rows }, maker)) = conflict.update.as_ref().zip(maker) else {
             return Ok(Self { arbiters, update: None });
         };
         let has_condition = rows.query.condition.is_some();
-        let values = if rows.is_scalar() {
-            let schema = numbered_fields(&[&table.schema.arrow().fields()[..]; 2].concat());
-            let columns = Arc::new(DFSchema::try_from(Arc::clone(&schema))?);
-            let values = planning.output_expressions(rows, &columns)?.into_iter();
-            let mut values = values.map(|value| planning.compile(value, &columns)).collect::<Result<Vec<_>, _>>()?;
-            let condition = values.pop_if(|_| has_condition);
-            NewValues::Compiled(Compiled { values, condition, schema })
+        let values = if let Some(compiled) = values {
+            NewValues::Compiled(compiled)
         } else {
             NewValues::Queried(Box::new(Queried {
                 rows: rows.clone(),
@@ -93,7 +82,6 @@ impl Upsert {
                 stored: context.stored.clone(),
             }))
         };
-        let maker = RowMaker::new(Arc::clone(table), (0..table.schema.columns.len()).collect(), &planning)?;
         let maker = executor.for_triggers(maker, TriggerEvent::Update);
         Ok(Self { arbiters, update: Some(Update { given: assigned.clone(), values, has_condition, maker }) })
     }
@@ -128,7 +116,7 @@ impl Upsert {
     }
 }
 
-impl Compiled {
+impl ConflictValues {
     fn evaluate(&self, old: &RecordBatch, offered: &RecordBatch) -> Result<Chosen, SqlError> {
         let rows = old.num_rows();
         let options = RecordBatchOptions::new().with_row_count(Some(rows));

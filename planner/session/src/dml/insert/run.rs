@@ -19,6 +19,7 @@ use meridian_planner_base::outcome::Outcome;
 use meridian_planner_base::panics::caught;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use tokio_util::sync::CancellationToken;
@@ -143,7 +144,7 @@ impl WriteExecutor<'_> {
                         .run
                         .take_if(|run| run.fits(insert, values, &self.session.gateway.cluster.catalog.current()))
                 {
-                    let outcome = self.add_to_run(&mut run, insert, values, parameters, cancel).await?;
+                    let outcome = Box::pin(self.add_to_run(&mut run, insert, values, parameters, cancel)).await?;
                     self.session.open_mut()?.inserts_mut().run = Some(run);
                     if outcome.is_some() {
                         return Ok(outcome);
@@ -248,27 +249,32 @@ impl WriteExecutor<'_> {
     async fn add_to_run(
         &mut self,
         run: &mut InsertRun,
-        statement: &Insert,
+        statement: &Arc<Insert>,
         values: &Values,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Option<Outcome>, SqlError> {
         let catalog = Arc::clone(&run.catalog);
-        let context = WriteContext::new(&catalog, parameters, cancel);
-        let insert =
-            if run.is_binding_generic && statement.returning == run.first.returning && run.maker.reads_directly(values)
-            {
-                Arc::clone(&run.first_bound)
-            } else {
-                match self.planning_in(&context).with_parameters(parameters).bind_insert(statement)?.main {
-                    // The privileges were checked for the first statement only.
-                    BoundOperation::Insert(insert) if insert.access.is_read && !run.first_bound.access.is_read => {
-                        return Ok(None);
-                    }
-                    BoundOperation::Insert(insert) if run.maker.may_share(&insert) => insert,
-                    _ => return Ok(None),
+        let binding;
+        let mut context = WriteContext::new(&catalog, parameters, cancel);
+        let insert = if run.is_binding_generic
+            && statement.returning == run.first.returning
+            && run.maker.reads_directly(values)
+        {
+            Arc::clone(&run.first_bound)
+        } else {
+            let environment = self.environment_in(&context);
+            binding = self.session.bind_cached(WriteSyntax::Insert(statement), parameters, &catalog, &environment)?;
+            context.generic = binding.generic.as_deref();
+            match binding.bound.main {
+                // The privileges were checked for the first statement only.
+                BoundOperation::Insert(insert) if insert.access.is_read && !run.first_bound.access.is_read => {
+                    return Ok(None);
                 }
-            };
+                BoundOperation::Insert(insert) if run.maker.may_share(&insert) => insert,
+                _ => return Ok(None),
+            }
+        };
         self.make_room(run).await?;
         run.gather()?;
         run.writer.cancel = cancel.clone();

@@ -52,9 +52,12 @@ impl WriteExecutor<'_> {
             parameters: context.parameters,
             format: self.session.format(),
         };
+        let generic = context.generic.map(|generic| (generic, self.environment_in(context)));
         let columns = maker.given.iter().enumerate().map(|(index, position)| {
             let column = (&maker.table.schema.columns[*position], &maker.types[*position]);
-            cells.column(index, column, || self.planning_in(context))
+            let cached =
+                generic.as_ref().and_then(|(generic, environment)| generic.column(index, rows.len(), environment));
+            cached.unwrap_or_else(|| cells.column(index, column, || self.planning_in(context)))
         });
         maker.complete(&columns.collect::<Result<Vec<_>, _>>()?, rows.len())
     }
@@ -142,7 +145,7 @@ impl Cells<'_> {
         };
         let mut builder = ColumnBuilder::new(read_as, self.rows.len());
         // Values that are not read from a text, with their rows: finished ones, then the parameters of each other type.
-        let mut parts: Vec<(Vec<ScalarValue>, Vec<usize>)> = vec![Default::default()];
+        let mut parts: Vec<(Vec<ScalarValue>, Vec<usize>)> = Vec::new();
         for (place, row) in self.rows.clone().enumerate() {
             let (part, scalar) = match self.computed.get(&(row, index)).ok_or_else(|| self.values.cell(row, index)) {
                 Ok(value) => (0, value.clone()),
@@ -152,7 +155,7 @@ impl Cells<'_> {
                     let is_alike = |part: &usize| parts[*part].0[0].data_type() == value.data_type();
                     match without_cast(value, of, &self.format)? {
                         Some(finished) => (0, finished),
-                        None => ((1..parts.len()).find(is_alike).unwrap_or(parts.len()), value.clone()),
+                        None => ((1..parts.len()).find(is_alike).unwrap_or(parts.len().max(1)), value.clone()),
                     }
                 }
                 Err(cell) => {
@@ -164,6 +167,9 @@ impl Cells<'_> {
             parts.resize_with(parts.len().max(part + 1), Default::default);
             parts[part].0.push(scalar);
             parts[part].1.push(place);
+        }
+        if parts.is_empty() {
+            return Ok(builder.finish());
         }
         let mut arrays = vec![builder.finish()];
         let mut order: Vec<_> = (0..self.rows.len()).map(|place| (0, place)).collect();

@@ -20,7 +20,7 @@ use meridian_proto::sqlstate::CHECK_VIOLATION;
 use meridian_proto::{Refusal, SqlType, wire};
 
 use super::{RowMaker, Source, fit};
-use crate::dml::update_delete::broadcast::{column, project};
+use crate::dml::shippable::{column, project};
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Expression = Arc<dyn PhysicalExpr>;

@@ -20,7 +20,7 @@ use meridian_planner_physical::operators::facts_of;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_physical::rules::push_down::for_shards;
 
-use super::shippable::shippable;
+use crate::dml::shippable::{column, project};
 
 /// Most broadcast rows on which a join's filter is tried for one row. A shard notices a cancellation between batches.
 const CANDIDATES_MAX: usize = 1024;
@@ -209,15 +209,4 @@ fn source_of(plan: &Plan, position: usize) -> Option<usize> {
 
 fn names_of(plan: &Plan) -> Vec<String> {
     plan.schema().fields().iter().map(|field| field.name().clone()).collect()
-}
-
-pub(crate) fn column(plan: &Plan, position: usize) -> Expression {
-    Arc::new(Column::new(plan.schema().field(position).name(), position))
-}
-
-/// A projection for shards. Columns beyond `names` are numbered.
-pub(crate) fn project(input: &Plan, values: Vec<Expression>, names: &[String]) -> Result<Plan> {
-    let names = names.iter().cloned().chain((names.len()..).map(|position| format!("meridian.{position}")));
-    let values = values.into_iter().map(|value| shippable(value, &input.schema())).collect::<Result<Vec<_>>>()?;
-    Ok(Arc::new(ProjectionExec::try_new(values.into_iter().zip(names), Arc::clone(input))?))
 }

@@ -6,15 +6,18 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Schema};
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Result, ScalarValue};
+use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::expressions::lit;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::projection::ProjectionExec;
 use meridian_fragment::{FIT_NUMERIC, TreeWalk};
 use meridian_planner_logical::functions::convert::Convert;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 
 type Expression = Arc<dyn PhysicalExpr>;
 
-pub(crate) fn shippable(expr: Expression, schema: &Schema) -> Result<Expression> {
+fn shippable(expr: Expression, schema: &Schema) -> Result<Expression> {
     let replace = |expr: Expression| {
         let replaced = expr.downcast_ref::<ScalarFunctionExpr>().and_then(|call| replacement(call, schema));
         Ok(replaced.map_or_else(|| Transformed::no(expr), Transformed::yes))
@@ -38,4 +41,19 @@ fn replacement(call: &ScalarFunctionExpr, schema: &Schema) -> Option<Expression>
 /// The argument of a conversion to or from text.
 fn converted(call: &ScalarFunctionExpr) -> Option<&Expression> {
     call.fun().inner().downcast_ref::<Convert>().and(call.args().first())
+}
+
+pub(super) fn column(plan: &Arc<dyn ExecutionPlan>, position: usize) -> Expression {
+    Arc::new(Column::new(plan.schema().field(position).name(), position))
+}
+
+/// A projection for shards. Columns beyond `names` are numbered.
+pub(super) fn project(
+    input: &Arc<dyn ExecutionPlan>,
+    values: Vec<Expression>,
+    names: &[String],
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let names = names.iter().cloned().chain((names.len()..).map(|position| format!("meridian.{position}")));
+    let values = values.into_iter().map(|value| shippable(value, &input.schema())).collect::<Result<Vec<_>>>()?;
+    Ok(Arc::new(ProjectionExec::try_new(values.into_iter().zip(names), Arc::clone(input))?))
 }

@@ -1,0 +1,79 @@
+//! Splits the text of an INSERT ... VALUES into its constants and its shape, without a tokenizer.
+//!
+//! The shape has the text around the rows, and the expressions that all rows repeat. Unlike a fingerprint, it depends
+//! neither on the number of rows nor on the signs and the NULLs among their constants.
+
+use super::insert::{Insert, InsertSource};
+use super::insert_values::{ScannedRows, Values};
+
+/// Length of the longest shape. A statement with a longer one is parsed and bound each time.
+const SHAPE_BYTES_MAX: usize = 16 << 10;
+
+pub(crate) struct InsertText<'a> {
+    /// The text up to the first row.
+    head: &'a str,
+    rows: ScannedRows<'a>,
+    pub shape: Option<String>,
+}
+
+impl<'a> InsertText<'a> {
+    pub fn scan(text: &'a str) -> Option<Self> {
+        text.trim_ascii_start().get(..6).filter(|word| word.eq_ignore_ascii_case("insert"))?;
+        let is_keyword = |word: &[u8]| {
+            (word[0] == b')' || word[0].is_ascii_whitespace()) && word[1..].eq_ignore_ascii_case(b"values")
+        };
+        let (head, rows) = text.split_at(text.as_bytes().windows(7).position(is_keyword)? + 7);
+        // The word must not lie in a comment or a name.
+        if head.bytes().any(|byte| b"'-/$;".contains(&byte)) || head.matches('"').count() % 2 == 1 {
+            return None;
+        }
+        let rows = Values::scan(rows)?;
+        Some(Self { head, shape: shape_of(head, &rows), rows })
+    }
+
+    /// The statement with one short row; `None` if the rows have expressions, whose errors need their positions.
+    pub fn without_rows(&self) -> Option<String> {
+        (!self.rows.has_expressions()).then(|| format!("{} (DEFAULT) {}", self.head, self.rows.rest))
+    }
+
+    /// The scanned rows within the clauses of `model`, which the parser has read from a text of the same shape.
+    pub fn within(self, model: &Insert, is_from_cache: bool) -> Option<Insert> {
+        let InsertSource::Values(parsed, None) = &model.source else { return None };
+        let source = InsertSource::Values(self.rows.with_expressions_of(parsed)?.into(), None);
+        Some(Insert { source, shape: self.shape, is_from_cache, ..model.clone() })
+    }
+
+    pub fn row_count(&self) -> usize {
+        self.rows.row_count()
+    }
+}
+
+fn shape_of(head: &str, rows: &ScannedRows<'_>) -> Option<String> {
+    let tail = rows.rest.trim_end_matches(|last: char| last == ';' || last.is_ascii_whitespace());
+    let length = head.len() + tail.len() + rows.columns().map(|column| column.len() + 1).sum::<usize>() + 2;
+    (length <= SHAPE_BYTES_MAX).then(|| {
+        let mut shape = String::with_capacity(length);
+        shape.extend([head.trim_ascii_start(), "("]);
+        rows.columns().for_each(|column| shape.extend([column, ","]));
+        shape.extend([")", tail]);
+        shape
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shape_has_everything_but_the_constant_cells() {
+        let shape = |rows: &str| InsertText::scan(&format!("INSERT INTO t VALUES {rows}"))?.shape;
+        assert_eq!(
+            shape("(f(1, ')'), 1, DEFAULT) RETURNING a;").unwrap(),
+            "INSERT INTO t VALUES(f(1, ')'),,DEFAULT,)RETURNING a"
+        );
+        assert_eq!(shape("(now(), 1)").unwrap(), shape("(now(), -2.5), (now(), NULL), (now() , $1)").unwrap());
+        for other in ["(1 + 2, 1)", "(1, 1 + 1)", "(1 + 1, 1, 1)", "(1 + 1, 1) ON CONFLICT DO NOTHING"] {
+            assert_ne!(shape("(1 + 1, 1)").unwrap(), shape(other).unwrap());
+        }
+    }
+}
