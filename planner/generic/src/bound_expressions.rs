@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::expr::FieldMetadata;
-use datafusion::physical_expr::expressions::{InListExpr, Literal, in_list};
+use datafusion::physical_expr::expressions::{BinaryExpr, Column, InListExpr, Literal, in_list};
 use datafusion::physical_expr::simplifier::PhysicalExprSimplifier;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use meridian_fragment::TreeWalk;
@@ -18,9 +18,16 @@ pub(crate) fn bound(
     schema: &SchemaRef,
 ) -> Result<Arc<dyn PhysicalExpr>> {
     match with_literals(expr, values, schema)? {
+        Some(bound) if is_simple(&bound) => Ok(bound),
         Some(bound) => PhysicalExprSimplifier::new(schema).simplify(bound),
         None => Ok(Arc::clone(expr)),
     }
+}
+
+/// Whether an expression is a literal, or an operator between a column and a literal. Most bound ones are.
+fn is_simple(expr: &Arc<dyn PhysicalExpr>) -> bool {
+    let is_on_column = |binary: &BinaryExpr| binary.left().is::<Column>() && binary.right().is::<Literal>();
+    expr.is::<Literal>() || expr.downcast_ref().is_some_and(is_on_column)
 }
 
 /// Replaces plan parameters by literals; `None` if the expression has no plan parameters.

@@ -84,6 +84,11 @@ impl KeyedExec {
         Some(Self { scanned: Some(rows), ..self.clone() })
     }
 
+    /// The result of a plan whose scan has run.
+    pub fn finished_rows(&self) -> Option<Result<Vec<RecordBatch>>> {
+        Some(self.scanned.as_ref()?.iter().filter_map(|rows| self.finish(rows).transpose()).collect())
+    }
+
     fn has_only_points(&self, leaf: &ChunkScanExec) -> bool {
         let conditions = split_conjunction(&self.predicate);
         let is_equality = |condition: &Expression| {
@@ -95,7 +100,9 @@ impl KeyedExec {
     /// `None` if no row passes. Values are computed only for those that do.
     fn finish(&self, rows: &RecordBatch) -> Result<Option<RecordBatch>> {
         let passes = self.predicate.evaluate(rows)?.into_array(rows.num_rows())?;
-        let mut rows = filter_record_batch(rows, passes.as_boolean())?;
+        let passes = passes.as_boolean();
+        let mut rows =
+            if passes.true_count() == rows.num_rows() { rows.clone() } else { filter_record_batch(rows, passes)? };
         if rows.num_rows() == 0 {
             return Ok(None);
         }

@@ -177,6 +177,10 @@ pub(crate) fn prune(
 ) -> Result<Targets, Refusal> {
     // The view's chunks have the slots of the view's table, which may be newer than the plan's.
     let stored = view.table(table.id).map_or(table, AsRef::as_ref);
+    if stored.hypertable().is_none() && table.hypertable().is_none() {
+        let targets = route(view, view.chunks_of(table.id).map(AsRef::as_ref))?;
+        return Ok(Targets { targets, has_whole_keys: true, space_cells: Some(Vec::new()), ..Targets::default() });
+    }
     let (time, hashes) = (time_bound(table, bounds), allowed_hashes(stored, table, predicates));
     let present = stored.space_cells();
     let divisions: BTreeSet<&Vec<u32>> = stored.past_slots().iter().map(|past| &past.cells).chain([&present]).collect();

@@ -1,8 +1,10 @@
 //! Streams that end when their statement is cancelled.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
@@ -34,11 +36,16 @@ pub async fn cancellable<T, E: Into<SqlError>>(
     cancel: &CancellationToken,
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, SqlError> {
-    tokio::select! {
-        biased;
-        () = cancel.cancelled() => Err(canceled()),
-        result = work => result.map_err(Into::into),
-    }
+    let (mut work, mut cancelled) = (pin!(work), pin!(cancel.cancelled()));
+    // Most work is done at its first poll, and so need not register with the token.
+    poll_fn(|context| {
+        check(cancel)?;
+        match work.as_mut().poll(context) {
+            Poll::Ready(result) => Poll::Ready(result.map_err(Into::into)),
+            Poll::Pending => cancelled.as_mut().poll(context).map(|()| Err(canceled())),
+        }
+    })
+    .await
 }
 
 pub fn check(cancel: &CancellationToken) -> Result<(), SqlError> {
@@ -166,7 +173,7 @@ pub(crate) async fn forwarding<T>(
     stop: &CancellationToken,
     work: impl Future<Output = T>,
 ) -> T {
-    let mut work = std::pin::pin!(work);
+    let mut work = pin!(work);
     tokio::select! {
         result = &mut work => return result,
         () = cancel.cancelled() => stop.cancel(),

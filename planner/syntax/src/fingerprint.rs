@@ -61,6 +61,11 @@ impl Fingerprint {
         Self { shape: format!("{}\0{key}", self.shape).into(), ..self.clone() }
     }
 
+    /// This text under the key of another, from which it differs only by constants and by a clause that no plan has.
+    pub(crate) fn with_shape_of(self, other: &Self) -> Self {
+        if self.shape == other.shape { self } else { Self { shape: other.shape.clone(), ..self } }
+    }
+
     pub fn text(&self) -> &str {
         &self.text
     }

@@ -375,6 +375,9 @@ fn fit_text(array: ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {
         return Ok(array);
     }
     let Some(texts) = array.as_string_opt::<i32>() else { return Ok(array) };
+    if texts.iter().flatten().all(|text| fit_length(sql_type, text).is_ok_and(|fitted| fitted == text)) {
+        return Ok(array);
+    }
     let fitted = texts.iter().map(|text| text.map(|text| fit_length(sql_type, text)).transpose());
     let fitted: Vec<Option<Cow<str>>> = fitted.collect::<Result<_, _>>()?;
     Ok(Arc::new(fitted.into_iter().collect::<StringArray>()))

@@ -148,7 +148,9 @@ impl WriteExecutor<'_> {
             writer.unchecked = Some(batch);
             return Ok(());
         }
-        self.send_held(writer, false).await?;
+        if !writer.held.is_empty() {
+            Box::pin(self.send_held(writer, false)).await?;
+        }
         self.hold(writer, batch).await
     }
 
@@ -263,7 +265,7 @@ impl WriteExecutor<'_> {
             }
             self.check_first(&mut writer, rows).await?;
         }
-        self.send_held(&mut writer, self.session.transaction.is_none()).await?;
+        Box::pin(self.send_held(&mut writer, self.session.transaction.is_none())).await?;
         if let Some(writes) = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
             writes.settle().await?;
         }
@@ -283,7 +285,7 @@ impl WriteExecutor<'_> {
 /// Commits the transaction of a statement that runs outside of a block.
 pub(crate) async fn commit_own(own: Option<Transaction>) -> Result<(), SqlError> {
     if let Some(own) = own {
-        own.commit().await.map_err(Refusal::from)?;
+        Box::pin(own.commit()).await.map_err(Refusal::from)?;
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use arrow::datatypes::{DataType, Int64Type, Schema, SchemaRef};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_plan::ExecutionPlan;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::twins::Twins;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
@@ -210,7 +210,7 @@ impl WriteExecutor<'_> {
             let applied = match follows && is_whole {
                 true => Box::pin(checker.apply(table, gone, come, &read_at)).await,
                 false if is_single => Box::pin(checker.replace_single(table, &gone, &come, &read_at, is_all)).await,
-                false => checker.replace(table, &gone, &come, &read_at, is_all).await,
+                false => Box::pin(checker.replace(table, &gone, &come, &read_at, is_all)).await,
             };
             own = self.give_back(checker);
             applied?;
@@ -339,6 +339,9 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         found: SearchPlan,
     ) -> Result<Search, SqlError> {
+        if let Some(rows) = found.query.downcast_ref().and_then(KeyedExec::finished_rows) {
+            return Ok(self.search_of(change, found, stream::iter(rows?).map(Ok).boxed()));
+        }
         let query = self.session.watched.note(Arc::clone(&found.query))?;
         let rows = self.session.run_plan(query, Some(change.table.id), context.cancel).await?;
         Ok(self.search_of(change, found, rows))

@@ -35,8 +35,8 @@ impl Statement {
                 }
             }
             Self::LockingQuery(write) | Self::Change(write) | Self::Merge(write) | Self::Steps(write) => {
-                let WriteStatement { fingerprint, has_shape, .. } = Arc::make_mut(write);
-                *has_shape = false;
+                let WriteStatement { fingerprint, shape, .. } = Arc::make_mut(write);
+                *shape = None;
                 *fingerprint = fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key));
             }
             _ => {}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::insert::InsertSource;
 use super::insert_text::InsertText;
-use super::writes::{WriteStatement, parse_write};
+use super::writes::parse_write;
 use crate::fingerprint::Fingerprint;
 use crate::ignored_clauses::has_ignored;
 use crate::statement::{Statement, TransactionModes};
@@ -24,7 +24,7 @@ pub(crate) fn read_directly(text: &str, earlier: ShapeLookup<'_>) -> Option<Stat
     if is("update") || is("delete") {
         let fingerprint = Fingerprint::of_write(text)?;
         let Statement::Change(model) = &*earlier(fingerprint.shape())? else { return None };
-        return Some(Statement::Change(WriteStatement::unparsed(fingerprint, model.has_returning).into()));
+        return Some(Statement::Change(model.with_text(fingerprint)?.into()));
     }
     match rest.trim_ascii() {
         "" | ";" if is("begin") => Some(Statement::Begin { modes: TransactionModes::default(), start: false }),

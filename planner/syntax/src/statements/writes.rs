@@ -24,19 +24,21 @@ pub struct WriteStatement {
     /// The key of the cached plan.
     pub fingerprint: Option<Fingerprint>,
     pub has_returning: bool,
-    /// Whether the fingerprint covers a whole UPDATE or DELETE, and so also finds its cached binding.
-    pub(crate) has_shape: bool,
+    /// The shape of a whole UPDATE or DELETE, which is the key of its cached binding.
+    pub(crate) shape: Option<Arc<str>>,
 }
 
 impl WriteStatement {
     /// A query that has row locks, or a write in WITH.
     pub fn of_query(query: &ast::Query) -> Self {
         let tree = Box::new(ast::Statement::Query(Box::new(query.clone()))).into();
-        Self { tree, fingerprint: None, has_returning: false, has_shape: false }
+        Self { tree, fingerprint: None, has_returning: false, shape: None }
     }
 
-    pub(crate) fn unparsed(fingerprint: Fingerprint, has_returning: bool) -> Self {
-        Self { tree: OnceLock::new(), fingerprint: Some(fingerprint), has_returning, has_shape: true }
+    /// Another statement of this shape. Its RETURNING has no constants, so the plan's key has all of them.
+    pub(crate) fn with_text(&self, whole: Fingerprint) -> Option<Self> {
+        let fingerprint = Some(whole.with_shape_of(self.fingerprint.as_ref()?));
+        Some(Self { tree: OnceLock::new(), fingerprint, has_returning: self.has_returning, shape: self.shape.clone() })
     }
 
     /// The syntax tree, parsed when it is first needed.
@@ -68,7 +70,7 @@ impl<'a> WriteSyntax<'a> {
     pub fn shape(self) -> Option<&'a str> {
         match self {
             Self::Insert(insert) => insert.shape.as_deref(),
-            Self::Other(write) => write.fingerprint.as_ref().filter(|_| write.has_shape).map(Fingerprint::shape),
+            Self::Other(write) => write.shape.as_deref(),
         }
     }
 
@@ -83,9 +85,7 @@ impl<'a> WriteSyntax<'a> {
     pub fn model(self) -> Option<Statement> {
         Some(match self {
             Self::Insert(insert) => Statement::Insert(insert.without_constants()?.into()),
-            Self::Other(write) => {
-                Statement::Change(WriteStatement::unparsed(write.fingerprint.clone()?, write.has_returning).into())
-            }
+            Self::Other(write) => Statement::Change(write.with_text(write.fingerprint.clone()?)?.into()),
         })
     }
 }
@@ -168,9 +168,10 @@ pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statemen
         tree => {
             let is_single =
                 operation_count == 1 && matches!(&tree, ast::Statement::Update(_) | ast::Statement::Delete(_));
-            let is_cut = has_returning && is_single && !returns_only_names(cursor);
-            let (fingerprint, has_shape) = (fingerprint_of(cursor, is_cut), is_single && !is_cut && !has_ignored());
-            Ok(variant(Arc::new(WriteStatement { tree: Box::new(tree).into(), fingerprint, has_returning, has_shape })))
+            let fingerprint = fingerprint_of(cursor, has_returning && is_single);
+            let has_shape = is_single && returns_only_names(cursor) && !has_ignored();
+            let shape = has_shape.then(|| fingerprint_of(cursor, false)).flatten().map(|whole| whole.shape().into());
+            Ok(variant(Arc::new(WriteStatement { tree: Box::new(tree).into(), fingerprint, has_returning, shape })))
         }
     }
 }

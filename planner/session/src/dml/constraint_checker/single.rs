@@ -26,16 +26,16 @@ impl ConstraintChecker {
     ) -> Result<(), SqlError> {
         let lock =
             if gone.num_rows() == 1 && self.replaced.is_none() { self.locks_of(table, gone, come)? } else { None };
-        let Some(lock) = lock else { return self.replace(table, gone, come, snapshot, is_all).await };
+        let Some(lock) = lock else { return Box::pin(self.replace(table, gone, come, snapshot, is_all)).await };
         self.check_not_pending(table, gone)?;
         let (chunk, _) = self.writes.by_chunk(table, gone, snapshot.version).await?[0];
         let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
         let change = SingleChange { table, chunk, lock, gone, come, stamp };
-        if !(is_all && self.writes.change_at_once(&change).await?) {
+        if !(is_all && Box::pin(self.writes.change_at_once(&change)).await?) {
             cancellable(&self.cancel, self.writes.lock_single(&change, self.wait)).await?;
             match !is_all && self.may_write_late && self.definitions_stand(snapshot).await? {
                 true => self.writes.change_late(change).await?,
-                false => self.writes.change(table, gone, come, stamp, is_all).await?,
+                false => Box::pin(self.writes.change(table, gone, come, stamp, is_all)).await?,
             }
         }
         self.gateway.activity.usage.note_change(table, 1, come.num_rows() as u64);
