@@ -288,7 +288,7 @@ impl Transaction {
         let grouped = self.commit_in_group(table, &batch, stamp).await;
         match grouped.inspect_err(|refusal| self.failed = Some(refusal.clone()))? {
             Some(commit) => self.core.committed_at_once(commit),
-            None => self.write_last(table, &batch, stamp).await?,
+            None => Box::pin(self.write_last(table, &batch, stamp)).await?,
         }
         Ok(batch.num_rows() as u64)
     }

@@ -63,6 +63,9 @@ impl CatalogWatch {
     /// # Errors
     /// `Unavailable` when it does not come before `deadline`.
     pub async fn wait_for(&self, version: CatalogVersion, deadline: Instant) -> Result<Arc<CatalogView>, Refusal> {
+        if let Some(view) = Some(self.current()).filter(|view| view.version() >= version) {
+            return Ok(view);
+        }
         let mut receiver = self.views.clone();
         let newer = receiver.wait_for(|view| view.version() >= version);
         match tokio::time::timeout_at(deadline, newer).await {

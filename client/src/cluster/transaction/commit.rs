@@ -19,6 +19,12 @@ use crate::cluster::view::CatalogView;
 impl Transaction {
     /// Commits. `None`: there was nothing to commit.
     pub async fn commit(mut self) -> Result<Option<Ts>, CommitError> {
+        if let (None, None) = (self.holder, &self.failed)
+            && let End::Committed(commit) = self.core.end()
+        {
+            self.finish().await;
+            return Ok(Some(commit));
+        }
         let last = match Box::pin(self.prepare_commit()).await {
             Ok(last) => last,
             Err(refusal) => return Err(Box::pin(self.fail_commit(refusal)).await),

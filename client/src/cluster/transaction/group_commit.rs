@@ -1,27 +1,30 @@
 //! Group commit at the gateway: small concurrent inserts into a table share one transaction, and so its calls, write
 //! intents and commit record (R50). An insert that finds a free slot waits for no other.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use meridian_proto::catalog::Table;
 use meridian_proto::rows::batch_bytes;
-use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, SchemaVersion, TableId, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, SchemaVersion, ShardId, TableId, Ts, wire};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::{Instant, timeout_at};
 
 use super::{StatementStamp, Transaction, Transactions};
 use crate::cluster::split::Parts;
 
-/// Commits of one queue that run at a time: one is being synced while the next one travels.
+/// Rounds of one queue that run at a time: one is being synced while the next one travels.
 const SLOTS: usize = 2;
-/// Longest wait of a group for a slot, so that commits that hang hold back no others.
+/// Longest wait of a round for a slot and for further members, so that commits that hang hold back no others.
 const SLOT_WAIT: Duration = Duration::from_millis(50);
 /// Size of an insert that may join a group. The rows of a larger one cost more than its commit.
 const MEMBER_BYTES_MAX: usize = 32 << 10;
-/// Inserts of a group: 512 x 32 KiB = 16 MiB, a quarter of the longest write.
+/// Inserts of a round: 512 x 32 KiB = 16 MiB, a quarter of the longest write.
 const MEMBERS_MAX: usize = 512;
 
 #[derive(Default)]
@@ -43,11 +46,14 @@ struct QueueKey {
 /// A group needs no node and no second phase that any of its members could do without.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum Destination {
-    Chunk(ChunkId),
+    /// Inserts into single chunks of a shard. Each chunk has its own group, and all share the sync of their round.
+    Shard(NodeId, ShardId),
     Primaries(BTreeSet<NodeId>),
 }
 
 struct Member {
+    /// The only chunk of the rows; `None` if they have several.
+    chunk: Option<ChunkId>,
     rows: RecordBatch,
     snapshot: Ts,
     answer: oneshot::Sender<GroupAnswer>,
@@ -58,7 +64,7 @@ type GroupAnswer = Result<Option<Ts>, Refusal>;
 
 enum Place {
     Alone(Option<OwnedSemaphorePermit>),
-    /// The group's first member gets the slots, and starts the group.
+    /// The round's first member gets the slots, and starts the round.
     InGroup(oneshot::Receiver<GroupAnswer>, Option<Arc<Semaphore>>),
 }
 
@@ -70,8 +76,8 @@ impl Transaction {
         rows: &RecordBatch,
         stamp: StatementStamp,
     ) -> GroupAnswer {
-        let Some(key) = self.queue_key(table, rows, stamp) else { return Ok(None) };
-        let (answer, slots) = match self.inner.groups.enter(key.clone(), rows, stamp.snapshot) {
+        let Some((key, chunk)) = self.queue_key(table, rows, stamp) else { return Ok(None) };
+        let (answer, slots) = match self.inner.groups.enter(key.clone(), chunk, rows, stamp.snapshot) {
             Place::InGroup(answer, slots) => (answer, slots),
             Place::Alone(slot) => {
                 self.commit_slot = slot;
@@ -79,34 +85,37 @@ impl Transaction {
             }
         };
         if let Some(slots) = slots {
-            let mut group = Transactions { inner: Arc::clone(&self.inner), scope: None }.begin();
-            group.held.unique_keys.clone_from(&self.held.unique_keys);
-            // The group goes on if this session ends.
-            tokio::spawn(group.run_group(key, slots, Arc::clone(table), stamp));
+            let (all, keys) =
+                (Transactions { inner: Arc::clone(&self.inner), scope: None }, self.held.unique_keys.clone());
+            // The round goes on if this session ends.
+            tokio::spawn(all.run_round(key, slots, Arc::clone(table), keys, stamp));
         }
         answer.await.unwrap_or_else(|_| Err(Refusal::OutcomeUnknown("the node is stopping".to_owned())))
     }
 
-    fn queue_key(&self, table: &Table, rows: &RecordBatch, stamp: StatementStamp) -> Option<QueueKey> {
-        if self.core.has_writes() || !self.held.is_empty() || batch_bytes(rows) > MEMBER_BYTES_MAX {
+    fn queue_key(
+        &self,
+        table: &Table,
+        rows: &RecordBatch,
+        stamp: StatementStamp,
+    ) -> Option<(QueueKey, Option<ChunkId>)> {
+        if self.core.has_writes() || !self.held.is_empty() || !is_small(rows) {
             return None;
         }
         let (view, parts) = (self.inner.cluster.catalog.current(), Parts::try_new(table, rows).ok()?);
         // New chunks count against the limit of their own statement.
         let chunks: Vec<_> = parts.cells(table).map(|cell| view.chunk_at(cell)).collect::<Option<_>>()?;
-        let destination = match &chunks[..] {
-            [chunk] => Destination::Chunk(chunk.id),
-            chunks => Destination::Primaries(chunks.iter().map(|chunk| chunk.primary).collect()),
+        let (destination, chunk) = match &chunks[..] {
+            [chunk] => (view.shard_of(chunk).map(|(node, shard)| Destination::Shard(node, shard))?, Some(chunk.id)),
+            chunks => (Destination::Primaries(chunks.iter().map(|chunk| chunk.primary).collect()), None),
         };
         let checks_keys = !self.held.unique_keys.is_empty();
-        Some(QueueKey { table: table.id, versions: (stamp.version, table.schema.version), checks_keys, destination })
+        let versions = (stamp.version, table.schema.version);
+        Some((QueueKey { table: table.id, versions, checks_keys, destination }, chunk))
     }
 
-    async fn run_group(mut self, key: QueueKey, slots: Arc<Semaphore>, table: Arc<Table>, stamp: StatementStamp) {
-        self.commit_slot = tokio::time::timeout(SLOT_WAIT, slots.acquire_owned()).await.ok().and_then(Result::ok);
-        let mut members = self.inner.groups.take(&key);
-        members.retain(|member| !member.answer.is_closed());
-        let answer = match self.commit_members(&members, &table, stamp).await {
+    async fn run_group(self, members: Vec<Member>, table: &Arc<Table>, stamp: StatementStamp) {
+        let answer = match self.commit_members(&members, table, stamp).await {
             // A member would meet the same nodes again, after the same wait.
             Err(refusal @ (Refusal::OutcomeUnknown(_) | Refusal::NodeDown(_))) => Err(refusal),
             Err(refusal) if members.len() == 1 => Err(refusal),
@@ -128,8 +137,50 @@ impl Transaction {
     }
 }
 
+impl Transactions {
+    /// Commits all inserts that wait in a queue.
+    async fn run_round(
+        self,
+        key: QueueKey,
+        slots: Arc<Semaphore>,
+        table: Arc<Table>,
+        unique_keys: Vec<wire::LockedKey>,
+        stamp: StatementStamp,
+    ) {
+        let deadline = Instant::now() + SLOT_WAIT;
+        let _slot = timeout_at(deadline, slots.acquire_owned()).await;
+        self.inner.groups.gather(&key, deadline).await;
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for member in self.inner.groups.take(&key).into_iter().filter(|member| !member.answer.is_closed()) {
+            groups.entry(member.chunk).or_default().push(member);
+        }
+        let commit = |members| {
+            let mut group = self.begin();
+            group.held.unique_keys.clone_from(&unique_keys);
+            group.run_group(members, &table, stamp)
+        };
+        groups.into_values().map(commit).collect::<FuturesUnordered<_>>().collect::<()>().await;
+    }
+}
+
 impl CommitGroups {
-    fn enter(&self, key: QueueKey, rows: &RecordBatch, snapshot: Ts) -> Place {
+    /// Lets the sessions that are ready to run join first. On a busy gateway most writers wait for a thread, not for a
+    /// slot, and groups would stay small. An idle gateway returns from the yield at once.
+    async fn gather(&self, key: &QueueKey, deadline: Instant) {
+        let member_count = || self.lock().get(key).map_or(0, |queue| queue.waiting.len());
+        let mut counted = 0;
+        while Instant::now() < deadline {
+            let count = member_count();
+            // Inserts that find the round full commit alone, so it starts well before that.
+            if count == counted || count >= MEMBERS_MAX / 2 {
+                return;
+            }
+            counted = count;
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn enter(&self, key: QueueKey, chunk: Option<ChunkId>, rows: &RecordBatch, snapshot: Ts) -> Place {
         let mut queues = self.lock();
         let new = || CommitQueue { slots: Arc::new(Semaphore::new(SLOTS)), waiting: Vec::new() };
         let queue = queues.entry(key).or_insert_with(new);
@@ -139,7 +190,7 @@ impl CommitGroups {
             return Place::Alone(slot);
         }
         let (answer, receiver) = oneshot::channel();
-        queue.waiting.push(Member { rows: rows.clone(), snapshot, answer });
+        queue.waiting.push(Member { chunk, rows: rows.clone(), snapshot, answer });
         Place::InGroup(receiver, is_first.then(|| Arc::clone(&queue.slots)))
     }
 
@@ -154,4 +205,9 @@ impl CommitGroups {
     fn lock(&self) -> MutexGuard<'_, HashMap<QueueKey, CommitQueue>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The size of the buffers is cheaper to find than that of the rows, and is never less.
+fn is_small(rows: &RecordBatch) -> bool {
+    rows.get_array_memory_size() <= MEMBER_BYTES_MAX || batch_bytes(rows) <= MEMBER_BYTES_MAX
 }

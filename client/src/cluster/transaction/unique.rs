@@ -26,7 +26,7 @@ impl Transaction {
                 committed => Ok(committed.map(|_| true)?),
             },
             Err(Refusal::Aborted(_)) => {
-                self.abort().await;
+                Box::pin(self.abort()).await;
                 Ok(false)
             }
             Err(refusal) => Err(refusal),

@@ -52,7 +52,7 @@ impl WriteExecutor<'_> {
                 let maker = self.maker_for(&writer, &insert.given, context)?;
                 if values.rows > 1 && self.reads_earlier_rows(insert, &maker, context) {
                     Box::pin(self.insert_values_singly(&mut writer, maker, values, groups, context)).await?;
-                    return self.finish_insert(writer, insert, context).await;
+                    return self.finish_insert(&mut writer, insert, context).await;
                 }
                 let computed = self.compute_cells_with_writes(groups, context).await?;
                 if let Some(statement) = statement
@@ -71,25 +71,25 @@ impl WriteExecutor<'_> {
                 }
             }
         }
-        self.finish_insert(writer, insert, context).await
+        self.finish_insert(&mut writer, insert, context).await
     }
 
     async fn finish_insert(
         &mut self,
-        mut writer: TableWriter,
+        writer: &mut TableWriter,
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<Outcome, SqlError> {
         if insert.returning.is_none() {
-            self.take_written(&mut writer, insert, context).await?;
+            self.take_written(writer, insert, context).await?;
             check(context.cancel)?;
             // The last write may find conflicts, which change the count.
-            return Ok(Outcome::Done { tag: format!("INSERT 0 {}", self.finish(writer).await?) });
+            return Ok(Outcome::Done { tag: format!("INSERT 0 {}", self.finish_in_place(writer).await?) });
         }
-        let outcome = self.inserted(&mut writer, insert, context).await?;
+        let outcome = self.inserted(writer, insert, context).await?;
         check(context.cancel)?;
         // Not cancelled from here on, since the outcome would be unknown.
-        self.finish(writer).await?;
+        self.finish_in_place(writer).await?;
         Ok(outcome)
     }
 

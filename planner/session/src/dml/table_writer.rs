@@ -257,19 +257,24 @@ impl WriteExecutor<'_> {
 
     /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.
     pub(crate) async fn finish(&mut self, mut writer: TableWriter) -> Result<u64, SqlError> {
+        self.finish_in_place(&mut writer).await
+    }
+
+    /// Each future that takes a writer by value grows by twice its size.
+    pub(super) async fn finish_in_place(&mut self, writer: &mut TableWriter) -> Result<u64, SqlError> {
         if let Some(rows) = writer.unchecked.take() {
             let (own, count) = (self.session.gateway.begin(self.session.pid), rows.num_rows() as u64);
             if Box::pin(own.insert_unique(&writer.table, rows.clone(), writer.snapshot.stamp())).await? {
                 self.session.gateway.activity.usage.note_rows(&writer.table, count, 0, 0);
                 return Ok(count);
             }
-            self.check_first(&mut writer, rows).await?;
+            self.check_first(writer, rows).await?;
         }
-        Box::pin(self.send_held(&mut writer, self.session.transaction.is_none())).await?;
+        Box::pin(self.send_held(writer, self.session.transaction.is_none())).await?;
         if let Some(writes) = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
             writes.settle().await?;
         }
-        commit_own(writer.own).await?;
+        commit_own(writer.own.take()).await?;
         Ok(writer.rows)
     }
 

@@ -1,7 +1,9 @@
 //! Reads and locks the row of an UPDATE by key in one call (R49).
 
+use std::pin::pin;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::source::ClusterSource;
@@ -25,8 +27,10 @@ impl WriteExecutor<'_> {
         let source =
             ClusterSource { cluster: self.session.gateway.cluster.clone(), stamp: self.session.read_stamp(snapshot) };
         let (ticket, mut own) = (if self.session.keeps_snapshot() { 0 } else { self.session.ticket }, None);
-        let read = keyed.with_locked_row(&source, self.writes(&mut own), ticket);
-        let locked = cancellable(cancel, async { Ok::<_, SqlError>(read.await) }).await?;
+        let locked = {
+            let read = pin!(keyed.with_locked_row(&source, self.writes(&mut own), ticket));
+            cancellable(cancel, read.map(Ok::<_, SqlError>)).await?
+        };
         if let Some(locked) = locked {
             search.query = Arc::new(locked);
         }
