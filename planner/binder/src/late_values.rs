@@ -1,4 +1,4 @@
-//! Splits the query of a write, so that some values of each row are computed after the earlier rows are written.
+//! Splits the query of a write, so that some values and conditions of each row wait until the earlier rows are written.
 
 use std::sync::Arc;
 
@@ -14,51 +14,74 @@ pub struct LateValues {
     pub source: OutputQuery,
     /// Positions of the late values among the query's columns.
     pub positions: Vec<usize>,
+    /// The late values and a constant; no row if a late condition is not true.
     pub values: OutputQuery,
 }
 
 impl OutputQuery {
-    /// The distinct names of the volatile routines that the select list calls outside of subqueries.
+    /// The names of the volatile routines that the select list calls outside of subqueries, and those of WHERE if that
+    /// can wait for each row.
     #[must_use]
     pub fn volatile_routines(&self) -> Vec<String> {
         let mut names = Vec::new();
-        for target in &self.query.targets {
-            target.any(&mut |part, depth| {
-                if let (Node::Call(call), 0) = (&part.node, depth)
-                    && matches!(call.function.implementation, Implementation::Routine(_))
-                    && call.function.volatility == Volatility::Effects
-                    && !names.contains(&call.function.name)
-                {
-                    names.push(call.function.name.clone());
-                }
-                false
-            });
-        }
+        self.query
+            .targets
+            .iter()
+            .chain(self.late_condition())
+            .for_each(|value| add_volatile_routines(value, &mut names));
         names
     }
 
-    /// Takes out the values with side effects. `None` if each of them is needed to sort, group or deduplicate rows.
+    /// WHERE, if it calls a volatile routine and its rows go straight to the select list. A subquery of that list would
+    /// run for the excluded rows too.
+    fn late_condition(&self) -> Option<&Expr> {
+        let query = &self.query;
+        let condition = query.condition.as_ref()?;
+        let mut routines = Vec::new();
+        add_volatile_routines(condition, &mut routines);
+        let is_direct = !routines.is_empty()
+            && query.groups.is_none()
+            && query.aggregates.is_empty()
+            && query.windows.is_empty()
+            && query.sets.is_empty()
+            && query.distinct.is_none()
+            && query.order.is_empty()
+            && [&query.having, &query.qualify, &query.offset, &query.limit].iter().all(|clause| clause.is_none())
+            && !query.targets.iter().any(|value| value.any(&mut |part, _| matches!(part.node, Node::Subquery(..))));
+        is_direct.then_some(condition)
+    }
+
+    /// Takes out the values and conditions with side effects. `None` if each is needed to sort, group or count rows.
     #[must_use]
     pub fn split_late_values(&self) -> Option<LateValues> {
         let query = &self.query;
         let keys = query.groups.as_ref().map_or(&[][..], |groups| &groups.keys);
+        let terms = self.late_condition().into_iter().flat_map(Expr::terms).cloned();
+        let (late_terms, early_terms): (Vec<_>, Vec<_>) =
+            terms.partition(|term| term.volatility() == Volatility::Effects);
         let is_late = |position: &usize| {
-            query.targets[*position].volatility() == Volatility::Effects
-                && !keys.contains(&query.targets[*position])
-                && query.order.iter().all(|order| order.by != *position)
+            // A row that a late condition excludes must raise no error. External columns are those of the old row.
+            !late_terms.is_empty() && self.uses[*position] != ColumnUse::External
+                || query.targets[*position].volatility() == Volatility::Effects
+                    && !keys.contains(&query.targets[*position])
+                    && query.order.iter().all(|order| order.by != *position)
         };
         let positions: Vec<usize> = (0..self.uses.len()).filter(is_late).collect();
-        if positions.is_empty() || query.distinct.is_some() {
+        if positions.is_empty() && late_terms.is_empty() || query.distinct.is_some() {
             return None;
         }
         let constant = Expr::new(Node::Constant(true.into()), Type::Bool);
         let mut inputs = vec![constant.clone()];
-        let mut values = self.values_at(&positions);
-        Arc::make_mut(&mut values.query).targets.iter_mut().for_each(|value| take_inputs(value, keys, &mut inputs));
+        let (mut source, mut values) = (self.clone(), self.values_at(&positions));
+        values.insert(positions.len(), vec![("passes".to_owned(), constant.clone())], ColumnUse::Internal);
+        let (early, late) = (Arc::make_mut(&mut source.query), Arc::make_mut(&mut values.query));
+        if !late_terms.is_empty() {
+            (early.condition, late.condition) = (conjunction(early_terms), conjunction(late_terms));
+        }
+        late.condition.iter_mut().chain(&mut late.targets).for_each(|value| take_inputs(value, keys, &mut inputs));
         values.inputs = Some(references(0, inputs.len()).collect());
-        let mut source = self.clone();
         for position in &positions {
-            Arc::make_mut(&mut source.query).targets[*position] = constant.clone();
+            early.targets[*position] = constant.clone();
             source.uses[*position] = ColumnUse::Internal;
         }
         let inputs = inputs.into_iter().map(|input| ("input".to_owned(), input)).collect();
@@ -77,6 +100,23 @@ impl OutputQuery {
             inputs: None,
         }
     }
+}
+
+pub fn add_volatile_routines(value: &Expr, names: &mut Vec<String>) {
+    value.any(&mut |part, depth| {
+        if let (Node::Call(call), 0) = (&part.node, depth)
+            && matches!(call.function.implementation, Implementation::Routine(_))
+            && call.function.volatility == Volatility::Effects
+            && !names.contains(&call.function.name)
+        {
+            names.push(call.function.name.clone());
+        }
+        false
+    });
+}
+
+fn conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
+    if terms.len() > 1 { Some(Expr::new(Node::And(terms), Type::Bool)) } else { terms.pop() }
 }
 
 /// Replaces the parts of a value that only its own query can compute by columns of an input.

@@ -9,8 +9,8 @@ use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use meridian_proto::table_lock::LockMode;
 
-use crate::output::{OutputQuery, visit_sources};
-use crate::tree::{Query, RowWait, Source};
+use crate::output::{ColumnUse, OutputQuery, visit_sources};
+use crate::tree::{Expr, Query, RowWait, Source};
 
 /// The number of a row that a MERGE leaves alone. DataFusion evaluates the condition of a NULL branch while planning.
 pub const NO_ACTION: i32 = -1;
@@ -158,6 +158,10 @@ pub struct BoundMerge {
     pub join: OutputQuery,
     pub matched: Vec<BoundChange>,
     pub unmatched: Vec<BoundInsert>,
+    /// The numbers of the actions: those of `matched`, then those of `unmatched`.
+    pub numbers: Vec<i32>,
+    /// Whether a row of the join has a row of the target.
+    pub is_matched: Expr,
     /// Whether equal rows of the target may get different actions.
     pub is_volatile: bool,
 }
@@ -318,6 +322,16 @@ impl BoundInsert {
 
     fn privileges(&self) -> Privileges {
         if self.update().is_some() { Privileges::INSERT.with(Privileges::UPDATE) } else { Privileges::INSERT }
+    }
+}
+
+impl BoundMerge {
+    /// [`Self::join`] with [`Self::is_matched`] as a further column.
+    #[must_use]
+    pub fn join_with_matches(&self) -> OutputQuery {
+        let mut join = self.join.clone();
+        join.insert(join.uses.len(), vec![("is_matched".to_owned(), self.is_matched.clone())], ColumnUse::Internal);
+        join
     }
 }
 

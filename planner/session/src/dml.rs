@@ -12,6 +12,7 @@ pub(crate) mod executor;
 pub(crate) mod write_context;
 mod returning;
 mod row_feed;
+mod row_results;
 pub(crate) mod update_delete;
 pub(crate) mod rows;
 pub(crate) mod constraint_checker;

@@ -96,3 +96,19 @@ async fn rows_are_deleted_only_if_they_were_copied_out() {
     assert_eq!(moved("UTF8").await.unwrap().concat(), "€\n".as_bytes());
     assert_eq!(sql.one("SELECT count(*) FROM t").await, "0");
 }
+
+#[tokio::test]
+async fn volatile_functions_see_the_earlier_lines() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run(
+        "CREATE TABLE t (name text, n bigint);
+         CREATE FUNCTION tally(text) RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM t WHERE name LIKE $1';
+         ALTER TABLE t ALTER n SET DEFAULT tally('%'), ADD CHECK (n < 6)",
+    )
+    .await;
+    assert_eq!(sql.copy("COPY t (name) FROM STDIN", "a\nb\n").await.unwrap(), 2);
+    assert_eq!(sql.copy("COPY t FROM STDIN WHERE tally(name) = 0", "c\t3\nc\t4\nd\t5\n").await.unwrap(), 2);
+    assert_eq!(sqlstate_of(&sql.copy("COPY t (name) FROM STDIN", "e\nf\ng\n").await.unwrap_err()), "23514");
+    assert_eq!(sql.rows("SELECT * FROM t ORDER BY name").await, ["a|0", "b|1", "c|3", "d|5"]);
+}

@@ -34,6 +34,7 @@ struct WhenClauses {
     changes: Vec<BoundChange>,
     /// The rows of each INSERT, and the positions of their columns.
     inserts: Vec<(OutputQuery, Vec<usize>)>,
+    numbers: Vec<i32>,
 }
 
 /// The conditions for matched rows or for the others, with the numbers of their actions.
@@ -61,7 +62,7 @@ impl Binder<'_> {
             let first_visible = if clause.clause_kind == MergeClauseKind::Matched { TARGET } else { TARGET + 1 };
             self.seeing(first_visible, |binder| binder.when_clause(&table, clause, number, &mut clauses))?;
         }
-        let WhenClauses { matched, unmatched, mut changes, inserts } = clauses;
+        let WhenClauses { matched, unmatched, mut changes, inserts, numbers } = clauses;
         // As a part of ON, the bounds of the only clause can prune chunks.
         if let ([_], [(condition, _)]) = (written.as_slice(), matched.branches.as_slice()) {
             let bounds = condition.terms().into_iter().filter(|term| is_bound(term));
@@ -69,8 +70,10 @@ impl Binder<'_> {
         }
         let mut action = matched.into_number();
         let is_volatile = on.volatility().max(action.volatility()) >= Volatility::Volatile;
+        let mut is_matched = Expr::new(Node::Constant(true.into()), Type::Bool);
         if !inserts.is_empty() {
-            let branches = vec![(self.is_matched(&table), action)];
+            is_matched = self.is_matched(&table);
+            let branches = vec![(is_matched.clone(), action)];
             action = ActionChoice { branches, otherwise: Some(unmatched.into_number()) }.into_number();
         }
 
@@ -102,7 +105,7 @@ impl Binder<'_> {
         };
         let unmatched = inserts.into_iter().map(insert).collect();
         let access = TableAccess { is_read: true, ..TableAccess::default() };
-        Ok(BoundMerge { table, access, join, matched: changes, unmatched, is_volatile })
+        Ok(BoundMerge { table, access, join, matched: changes, unmatched, numbers, is_matched, is_volatile })
     }
 
     fn merge_join(
@@ -159,6 +162,11 @@ impl Binder<'_> {
             None => choice.otherwise = Some(chosen),
         }
         let is_chosen = Some(self.operator("=", vec![Expr::new(Node::Column(ACTION), Type::Int4), integer(number)])?);
+        match action {
+            MergeAction::DoNothing { .. } => {}
+            MergeAction::Insert(_) => clauses.numbers.push(number),
+            _ => clauses.numbers.insert(clauses.changes.len(), number),
+        }
         match action {
             MergeAction::DoNothing { .. } => {}
             MergeAction::Delete { .. } => clauses.changes.push(self.changed_rows(table, None, is_chosen)?),

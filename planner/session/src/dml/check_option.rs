@@ -27,15 +27,25 @@ impl WriteExecutor<'_> {
         for ViewCheck { view, violations } in checks {
             let planned = Box::pin(self.plan_output(violations, &context.with_input(in_memory(rows)?))).await?;
             let hidden = self.session.all_rows(planned.plan, context.cancel).await?;
-            if hidden.num_rows() > 0 {
-                let maker =
-                    RowMaker::new(Arc::clone(table), (0..rows.num_columns()).collect(), &self.planning_in(context))?;
-                let message = format!("new row violates check option for view \"{view}\"");
-                return Err(
-                    SqlError::new(WITH_CHECK_OPTION_VIOLATION, message).with_detail(maker.failing(hidden.columns(), 0))
-                );
-            }
+            self.reject_hidden(view, table, &hidden, context)?;
         }
         Ok(())
+    }
+
+    /// Fails if there are new rows that a view would not show.
+    pub(super) fn reject_hidden(
+        &self,
+        view: &str,
+        table: &Arc<Table>,
+        hidden: &RecordBatch,
+        context: &WriteContext<'_>,
+    ) -> Result<(), SqlError> {
+        if hidden.num_rows() == 0 {
+            return Ok(());
+        }
+        let maker =
+            RowMaker::new(Arc::clone(table), (0..table.schema.columns.len()).collect(), &self.planning_in(context))?;
+        let message = format!("new row violates check option for view \"{view}\"");
+        Err(SqlError::new(WITH_CHECK_OPTION_VIOLATION, message).with_detail(maker.failing(hidden.columns(), 0)))
     }
 }

@@ -8,6 +8,7 @@ mod replaced;
 mod conversion;
 mod tombstones;
 mod row_triggers;
+mod change_sequence;
 mod foreign;
 mod upsert;
 mod conflicts;
@@ -31,6 +32,7 @@ use meridian_proto::object::TriggerEvent;
 use meridian_proto::{CommandId, Ts};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::change_sequence::ChangeSequence;
 pub(crate) use self::deferral::{Deferral, Modes};
 pub(crate) use self::foreign::has_references;
 pub(crate) use self::keys::{Admitted, Watch};

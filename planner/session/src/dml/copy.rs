@@ -19,16 +19,21 @@ use tokio_util::sync::CancellationToken;
 
 use super::copy_condition::CopyCondition;
 use super::executor::WriteExecutor;
-use super::routine_host::RoutineHost;
+use super::routine_host::{RoutineHost, RowCode};
 use super::rows::RowMaker;
 use super::table_keys::refers_to_itself;
 use super::table_writer::TableWriter;
 use crate::query::PlannedQuery;
+use crate::stream::check;
 
 /// State of a COPY FROM STDIN between its batches.
 pub(crate) struct CopyState {
     pub(super) writer: TableWriter,
     pub(super) maker: RowMaker,
+    /// The statement, if a volatile function of a default or of WHERE reads its table.
+    reading: Option<Box<CopyFrom>>,
+    /// Whether an error ends the COPY. A loader may instead repeat the batch without its bad rows.
+    is_whole: bool,
 }
 
 impl WriteExecutor<'_> {
@@ -52,12 +57,17 @@ impl WriteExecutor<'_> {
         let modifiers = given.iter().map(|position| table.schema.columns[*position].modifier).collect();
         let planning = Planning::new(&self.session.gateway.base, self.session.environment(), &catalog);
         let condition = CopyCondition::try_new(copy, &table, &planning)?;
+        let condition_reads = condition
+            .iter()
+            .flat_map(|condition| &condition.routines)
+            .any(|name| self.session.reads_table(RowCode::Routine(name), &table, &catalog));
         let maker = RowMaker::new(Arc::clone(&table), given, &planning)?.with_condition(condition);
+        let reading = (condition_reads || self.defaults_read(&maker, &catalog)).then(|| Box::new(copy.clone()));
         self.begin_events(&catalog, &table, &[TriggerEvent::Insert], &[]).await?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let name = table.name.clone();
         let writer = TableWriter::new(table, snapshot, None, &catalog, cancel);
-        self.session.copy = Some(CopyState { writer, maker });
+        self.session.copy = Some(CopyState { writer, maker, reading, is_whole: false });
         Ok(Outcome::CopyIn(CopyIn { table: name, options, columns, modifiers }))
     }
 
@@ -73,6 +83,7 @@ impl WriteExecutor<'_> {
 
     /// Lets a row of the COPY refer to one of a later batch. A loader that skips bad rows needs their errors at once.
     pub fn check_copy_as_whole(&mut self) {
+        self.session.copy.iter_mut().for_each(|copy| copy.is_whole = true);
         if self.is_firing() || self.session.copy.as_ref().is_some_and(|copy| refers_to_itself(&copy.writer.table)) {
             self.queue_foreign_keys();
         }
@@ -82,13 +93,31 @@ impl WriteExecutor<'_> {
     pub fn copy_batch(&mut self, batch: RecordBatch) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
             let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
-            let rows = copy.maker.complete(batch.columns(), batch.num_rows());
-            if let Err(error) = async { self.send_buffered(&mut copy.writer, rows?).await }.await {
+            if let Err(error) = self.copy_rows(&mut copy, &batch).await {
                 return self.undo_firing().await.and(Err(error));
             }
             self.session.copy = Some(copy);
             Ok(())
         })
+    }
+
+    async fn copy_rows(&mut self, copy: &mut CopyState, batch: &RecordBatch) -> Result<(), SqlError> {
+        let CopyState { writer, maker, reading, is_whole } = copy;
+        let Some(statement) = reading.as_deref().filter(|_| *is_whole) else {
+            return self.send_buffered(writer, maker.complete(batch.columns(), batch.num_rows())?).await;
+        };
+        self.begin_single_rows();
+        for index in 0..batch.num_rows() {
+            check(&writer.cancel)?;
+            let catalog = self.catalog_with_own_rows(&mut writer.snapshot, &writer.catalog);
+            let planning = self.session.planning(&catalog);
+            let condition = CopyCondition::try_new(statement, &writer.table, &planning)?;
+            let maker =
+                RowMaker::new(Arc::clone(&writer.table), maker.given.clone(), &planning)?.with_condition(condition);
+            let row = self.for_triggers(maker, TriggerEvent::Insert).complete(batch.slice(index, 1).columns(), 1)?;
+            Box::pin(self.store_row(writer, row)).await?;
+        }
+        Ok(())
     }
 
     /// Checks and writes the rows that [`Self::copy_batch`] has only buffered.

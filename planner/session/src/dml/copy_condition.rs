@@ -8,6 +8,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::late_values::add_volatile_routines;
 use meridian_planner_logical::plan::{Assignment, Planning};
 use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_syntax::statement::CopyFrom;
@@ -17,14 +18,22 @@ pub(crate) struct CopyCondition {
     predicate: Arc<dyn PhysicalExpr>,
     /// Schema of the rows before they are checked, in which every column is nullable.
     schema: SchemaRef,
+    /// The names of the volatile routines that the condition calls.
+    pub routines: Vec<String>,
 }
 
 impl CopyCondition {
     pub(crate) fn try_new(copy: &CopyFrom, table: &Table, planning: &Planning) -> Result<Option<Self>, SqlError> {
         let Some(condition) = &copy.condition else { return Ok(None) };
         let (columns, schema) = loose_columns(table)?;
-        let condition = planning.value(condition, &columns, Assignment::to(Clause::CopyCondition, &[]))?;
-        Ok(Some(Self { predicate: planning.compile(condition.expr, &columns)?, schema }))
+        let (to, mut routines) = (Assignment::to(Clause::CopyCondition, &[]), Vec::new());
+        planning
+            .bind_value(condition, table, to)?
+            .targets
+            .iter()
+            .for_each(|bound| add_volatile_routines(bound, &mut routines));
+        let condition = planning.value(condition, &columns, to)?;
+        Ok(Some(Self { predicate: planning.compile(condition.expr, &columns)?, schema, routines }))
     }
 
     /// Keeps only the rows that satisfy the condition.

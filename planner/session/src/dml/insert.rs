@@ -50,8 +50,10 @@ impl WriteExecutor<'_> {
             BoundSource::Query(_) => Box::pin(self.insert_query(&mut writer, insert, context)).await?,
             BoundSource::Values(values, groups) => {
                 let maker = self.maker_for(&writer, &insert.given, context)?;
-                if values.rows > 1 && self.reads_earlier_rows(insert, &maker, context) {
-                    Box::pin(self.insert_values_singly(&mut writer, maker, values, groups, context)).await?;
+                if values.rows > 1 && self.reads_earlier_rows(insert, &maker, context)
+                    || self.results_read(insert.as_ref().into(), context)
+                {
+                    Box::pin(self.insert_values_singly(&mut writer, maker, values, insert, context)).await?;
                     return self.finish_insert(writer, insert, context).await;
                 }
                 let computed = self.compute_cells_with_writes(groups, context).await?;
@@ -90,7 +92,7 @@ impl WriteExecutor<'_> {
         check(context.cancel)?;
         // Not cancelled from here on, since the outcome would be unknown.
         self.finish(writer).await?;
-        Ok(outcome)
+        self.with_row_results(outcome)
     }
 
     pub(super) fn writer_for(
@@ -155,8 +157,8 @@ impl WriteExecutor<'_> {
     ) -> Result<(), SqlError> {
         let Some(rows) = insert.source.query() else { return Ok(()) };
         let maker = self.maker_for(writer, &insert.given, context)?;
-        if self.reads_earlier_rows(insert, &maker, context) {
-            return Box::pin(self.insert_query_singly(writer, maker, rows, context)).await;
+        if self.reads_earlier_rows(insert, &maker, context) || self.results_read(insert.into(), context) {
+            return Box::pin(self.insert_query_singly(writer, maker, rows, insert, context)).await;
         }
         let plan = self.plan_source(rows, context).await?;
         let plan = self.session.watched.note(plan)?;

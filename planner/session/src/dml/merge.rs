@@ -1,5 +1,7 @@
 //! MERGE. Its join runs once, and is stored. Then rows are deleted, updated and inserted, in this order.
 
+mod single_rows;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -9,7 +11,7 @@ use arrow::compute::{concat_batches, filter_record_batch};
 use futures::StreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_binder::statement::{BoundMerge, NO_ACTION};
+use meridian_planner_binder::statement::{BoundInsert, BoundMerge, NO_ACTION};
 use meridian_planner_logical::spool::SpooledRows;
 use meridian_planner_physical::operators::Texts;
 use meridian_planner_physical::rules::cte_inputs::for_buffer;
@@ -31,16 +33,26 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         mut snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
+        if self.values_read(&merge.join, &merge.table, context)
+            || merge.matched.iter().any(|change| self.sees_earlier_changes(change, context))
+        {
+            let count = Box::pin(self.merge_singly(merge, context, snapshot)).await?;
+            return Ok(Outcome::Done { tag: format!("MERGE {count}") });
+        }
         let context = &context.with_input(Arc::new(self.spool_join(merge, context).await?));
         let mut count = self.merge_matched(merge, context, &mut snapshot).await?;
         for insert in &merge.unmatched {
-            // The keys are checked with a later command, which sees the earlier actions.
-            let snapshot = self.session.statement_snapshot(context.cancel).await?;
-            let mut writer = self.writer_for(insert, context, snapshot)?;
-            self.insert_query(&mut writer, insert, context).await?;
-            count += self.finish(writer).await?;
+            count += self.merge_unmatched(insert, context).await?;
         }
         Ok(Outcome::Done { tag: format!("MERGE {count}") })
+    }
+
+    async fn merge_unmatched(&mut self, insert: &BoundInsert, context: &WriteContext<'_>) -> Result<u64, SqlError> {
+        // The keys are checked with a later command, which sees the earlier actions.
+        let snapshot = self.session.statement_snapshot(context.cancel).await?;
+        let mut writer = self.writer_for(insert, context, snapshot)?;
+        self.insert_query(&mut writer, insert, context).await?;
+        self.finish(writer).await
     }
 
     /// Stores the rows of the join that have an action. A filter in the plan could evaluate the conditions twice.
@@ -74,8 +86,7 @@ impl WriteExecutor<'_> {
             search.seen = seen;
             let changed = search.next_portion(usize::MAX).await?;
             if search.has_repeated {
-                return Err(SqlError::new(CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
-                    .with_hint("Ensure that not more than one source row matches any one target row."));
+                return Err(matched_twice());
             }
             seen = search.seen;
             affected.extend(hashes_of_rows(table, &changed.gone)?);
@@ -116,4 +127,9 @@ impl WriteExecutor<'_> {
         }
         Ok(count)
     }
+}
+
+fn matched_twice() -> SqlError {
+    SqlError::new(CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
+        .with_hint("Ensure that not more than one source row matches any one target row.")
 }

@@ -8,19 +8,21 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::TRIGGERED_DATA_CHANGE_VIOLATION;
 
+#[derive(Default)]
 pub(crate) struct PendingSet {
-    hashes: HashSet<u128>,
+    /// `None` if any row may be among them.
+    hashes: Option<HashSet<u128>>,
     /// The rows among them that a trigger has replaced or deleted.
     changed: Mutex<HashSet<u128>>,
 }
 
 impl PendingSet {
     pub fn new(hashes: Vec<u128>) -> Self {
-        Self { hashes: hashes.into_iter().collect(), changed: Mutex::default() }
+        Self { hashes: Some(hashes.into_iter().collect()), changed: Mutex::default() }
     }
 
     pub fn note_changed(&self, hashes: &[u128]) {
-        let pending = hashes.iter().filter(|hash| self.hashes.contains(*hash));
+        let pending = hashes.iter().filter(|hash| self.hashes.as_ref().is_none_or(|known| known.contains(*hash)));
         self.changed.lock().unwrap_or_else(PoisonError::into_inner).extend(pending);
     }
 

@@ -9,6 +9,7 @@ use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::late_values::LateValues;
 use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::spool::in_memory;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
@@ -16,6 +17,7 @@ use meridian_proto::catalog::Table;
 use super::executor::WriteExecutor;
 use super::routine_host::{RoutineHost, RowCode};
 use super::write_context::WriteContext;
+use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{check, collect};
 
 pub(super) struct RowFeed {
@@ -36,8 +38,18 @@ impl RowFeed {
     }
 }
 
+impl WriteContext<'_> {
+    /// The context for expressions that are compiled again, with [`WriteExecutor::catalog_with_own_rows`].
+    pub(super) fn with_catalog<'a>(&'a self, catalog: &'a StatementCatalog) -> WriteContext<'a> {
+        WriteContext {
+            environment: self.environment.clone(),
+            ..WriteContext::new(catalog, self.parameters, self.cancel)
+        }
+    }
+}
+
 impl WriteExecutor<'_> {
-    /// Whether the select list calls a volatile function that reads a table.
+    /// Whether the select list or WHERE calls a volatile function that reads a table.
     pub(super) fn values_read(&self, rows: &OutputQuery, table: &Table, context: &WriteContext<'_>) -> bool {
         let reads = |name: &String| self.session.reads_table(RowCode::Routine(name), table, context.catalog);
         rows.volatile_routines().iter().any(reads)
@@ -47,6 +59,24 @@ impl WriteExecutor<'_> {
     pub(super) fn begin_single_rows(&mut self) {
         self.session.open_shared_transaction();
         self.queue_foreign_keys();
+    }
+
+    /// The functions of a compiled expression read one snapshot, so each row needs a catalog with the earlier rows.
+    pub(super) fn catalog_with_own_rows(
+        &mut self,
+        snapshot: &mut StatementSnapshot,
+        catalog: &StatementCatalog,
+    ) -> StatementCatalog {
+        self.renew(snapshot);
+        // The last row may have got a new chunk.
+        let view = self.session.gateway.cluster.catalog.current();
+        let snapshot =
+            StatementSnapshot { unseen: snapshot.command, version: view.version(), view, ..snapshot.clone() };
+        let StatementCatalog { view, source, .. } = self.session.statement_catalog(&snapshot);
+        let catalog = StatementCatalog { view, source, ..catalog.clone() };
+        // The checks that follow BEFORE triggers are compiled with the triggers' catalog.
+        self.session.write_state_mut().triggers.iter_mut().for_each(|triggers| triggers.catalog = catalog.clone());
+        catalog
     }
 
     pub(super) async fn start_feed(
@@ -65,27 +95,41 @@ impl WriteExecutor<'_> {
         Ok(RowFeed { rows, next: 0, width: query.uses.len(), late, changed, _memory })
     }
 
-    /// The next row of a feed that is not done.
+    /// The next row of a feed that is not done; `None` if its condition excludes it.
     pub(super) async fn next_row(
         &mut self,
         feed: &mut RowFeed,
         context: &WriteContext<'_>,
-    ) -> Result<RecordBatch, SqlError> {
+    ) -> Result<Option<RecordBatch>, SqlError> {
         check(context.cancel)?;
         let row = feed.rows.slice(feed.next, 1);
         feed.next += 1;
-        let Some(late) = &feed.late else { return Ok(row) };
-        let input = in_memory(&row.project(&(feed.width..row.num_columns()).collect::<Vec<_>>())?)?;
-        let plan = Box::pin(self.plan_output(&late.values, &context.with_input(input))).await?.plan;
-        let schema = plan.schema();
-        let values = self.session.run_plan(plan, feed.changed, context.cancel).await?;
-        let (values, _) = collect(values, &schema, &self.session.gateway).await?;
+        let Some(late) = &feed.late else { return Ok(Some(row)) };
+        let input = row.project(&(feed.width..row.num_columns()).collect::<Vec<_>>())?;
+        let values = self.evaluate_now(&late.values, &input, feed.changed, context).await?;
+        if values.num_rows() == 0 {
+            return Ok(None);
+        }
         let mut fields = row.schema_ref().fields()[..feed.width].to_vec();
         let mut columns = row.columns()[..feed.width].to_vec();
         for (index, position) in late.positions.iter().enumerate() {
             fields[*position] = Arc::clone(&values.schema_ref().fields()[index]);
             columns[*position] = Arc::clone(values.column(index));
         }
-        Ok(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?)
+        Ok(Some(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?))
+    }
+
+    /// Runs a query over given rows. Its volatile functions see all that the statement has stored so far.
+    pub(super) async fn evaluate_now(
+        &mut self,
+        query: &OutputQuery,
+        input: &RecordBatch,
+        changed: Option<TableId>,
+        context: &WriteContext<'_>,
+    ) -> Result<RecordBatch, SqlError> {
+        let plan = Box::pin(self.plan_output(query, &context.with_input(in_memory(input)?))).await?.plan;
+        let schema = plan.schema();
+        let rows = self.session.run_plan(plan, changed, context.cancel).await?;
+        Ok(collect(rows, &schema, &self.session.gateway).await?.0)
     }
 }

@@ -43,7 +43,7 @@ pub(crate) struct TableWriter {
     pub is_written: Vec<bool>,
     /// The table's keys, from the first rows on.
     watch: Option<Watch>,
-    upsert: Option<Upsert>,
+    pub upsert: Option<Upsert>,
     /// `None` unless the rows are points, which are merged into known ones.
     pub merging: Option<Merging>,
     /// Referenced keys that exist; `None` for a table without foreign keys.

@@ -20,7 +20,7 @@ use super::after_events::{AfterEvent, ChangedRows, enqueue, event_of, precedes_f
 use super::constraint_checker::{PassedRows, all_passed, splits_twins};
 use super::executor::WriteExecutor;
 use super::pending_rows::PendingSet;
-use super::routine_host::{PendingRows, RoutineHost, TriggerCall, TriggerRows};
+use super::routine_host::{PendingRows, RoutineHost, RowCode, TriggerCall, TriggerRows};
 use super::rows::RowMaker;
 use super::table_writer::TableWriter;
 use super::update_delete::{Changed, hashes_of_rows};
@@ -177,6 +177,13 @@ impl WriteExecutor<'_> {
     pub(super) fn before_row(&self, table: &Table, event: TriggerEvent) -> Vec<Trigger> {
         let active = self.session.write_state().triggers.as_ref();
         active.map(|active| active.select(table, event, TriggerTiming::BeforeRow)).unwrap_or_default()
+    }
+
+    /// Whether a BEFORE ROW trigger names its own table, so that changes must be stored one at a time.
+    pub(super) fn triggers_read(&self, table: &Table, event: TriggerEvent, catalog: &StatementCatalog) -> bool {
+        self.before_row(table, event)
+            .iter()
+            .any(|trigger| self.session.reads_table(RowCode::Trigger(trigger), table, catalog))
     }
 
     /// Whether a BEFORE trigger may read its own table. It must then see the statement's earlier rows.

@@ -79,7 +79,7 @@ pub(crate) struct Search {
     pub seen: Option<HashSet<u128>>,
     is_numbered: bool,
     /// Rows that earlier steps of the statement have replaced.
-    replaced: Option<ReplacedFilter>,
+    pub replaced: Option<ReplacedFilter>,
     /// Whether the join has found a row twice.
     pub has_repeated: bool,
     is_done: bool,
@@ -123,6 +123,9 @@ impl WriteExecutor<'_> {
                 );
                 (rows, returned)
             }
+            Err(_) if self.needs_single_rows(change, &found, context) => {
+                Box::pin(self.change_singly(change, context, found, snapshot)).await?
+            }
             Err(_) => Box::pin(self.change_here(change, context, found, snapshot)).await?,
         };
         self.session.watched.note_change(plan);
@@ -145,16 +148,8 @@ impl WriteExecutor<'_> {
         if is_single && !touches_keys {
             Box::pin(self.read_and_lock(&mut found, &snapshot, cancel)).await?;
         }
-        let (mut search, mut single_rows) =
-            if !found.query.is::<KeyedExec>() && self.sees_earlier_changes(change, context) {
-                let (search, rows) = Box::pin(self.search_singly(change, context, found)).await?;
-                (search, Some(rows))
-            } else {
-                (self.start_search(change, context, found).await?, None)
-            };
+        let mut search = self.start_search(change, context, found).await?;
         let mut twins = self.twins_to_count(&search, &mut snapshot);
-        // The code that runs for the next row must find the twins of this one, so they cannot wait for the last row.
-        let spares_each = single_rows.is_some() && twins.take().is_some();
         let twins_memory = search.memory.new_empty();
         let follows = touches_keys && has_references(table, catalog);
         // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
@@ -162,21 +157,15 @@ impl WriteExecutor<'_> {
             || catalog.has_triggers(table.id)
             || touches_keys && (change.assigned.is_some() || !referring(catalog, table.id).is_empty());
         let (mut own, mut count, mut outcome) = (None, 0, None);
-        let mut returned = Vec::new();
         while !search.is_done {
-            let changed = match &mut single_rows {
-                Some(rows) => Box::pin(self.next_change(&mut search, rows, context)).await?,
-                None => search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?,
-            };
+            let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
             let Changed { gone, come, written, splits_twins } =
                 self.before_change(table, changed, &mut snapshot, context).await?;
             self.check_views(&change.checks, table, &come, context).await?;
             if let Some(cursor) = change.cursor.as_ref().filter(|_| gone.num_rows() > 0) {
                 self.session.cursors.note_change(cursor, table, come.clone()).await?;
             }
-            returned.extend(change.returning.is_some().then_some(written));
-            if let Some(returning) = change.returning.as_ref().filter(|_| search.is_done) {
-                let written = concat_batches(&search.plan.written, &returned)?;
+            if let Some(returning) = &change.returning {
                 outcome = Some(self.returned(returning, &written, change.tag(), context).await?);
             }
             count += gone.num_rows() as u64;
@@ -194,27 +183,16 @@ impl WriteExecutor<'_> {
                 own = self.give_back(checker);
                 spared?;
             }
-            let mut read_at = snapshot.clone();
-            if let Some(rows) = single_rows.as_ref().filter(|_| gone.num_rows() > 0)
-                && (spares_each || rows.has_twin(table, &gone)?)
-            {
-                let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
-                let spared = Box::pin(checker.spare_twins_of(table, &gone, &snapshot)).await;
-                own = self.give_back(checker);
-                read_at = spared?;
-                snapshot.command = read_at.command;
-            }
             let is_all = search.is_done && self.session.transaction.is_none();
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
             let applied = match follows && is_whole {
-                true => Box::pin(checker.apply(table, gone, come, &read_at)).await,
-                false if is_single => Box::pin(checker.replace_single(table, &gone, &come, &read_at, is_all)).await,
-                false => checker.replace(table, &gone, &come, &read_at, is_all).await,
+                true => Box::pin(checker.apply(table, gone, come, &snapshot)).await,
+                false if is_single => Box::pin(checker.replace_single(table, &gone, &come, &snapshot, is_all)).await,
+                false => checker.replace(table, &gone, &come, &snapshot, is_all).await,
             };
             own = self.give_back(checker);
             applied?;
         }
-        self.note_all_rows(None);
         commit_own(own).await?;
         Ok((count, outcome))
     }
@@ -430,7 +408,7 @@ fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
 }
 
 /// Whether the change may affect a key or a foreign key.
-fn touches_keys(change: &BoundChange, planning: &Planning) -> bool {
+pub(super) fn touches_keys(change: &BoundChange, planning: &Planning) -> bool {
     let table = &change.table;
     let is_changed = |position: usize| may_change(change, table, table.schema.columns[position].id);
     let reads_changed =

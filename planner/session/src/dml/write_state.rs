@@ -3,6 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
@@ -23,6 +24,10 @@ pub(crate) struct WriteState {
     pub(super) queues_foreign_keys: bool,
     /// Whether one of several parts replaces rows, so that a key which exists now may be gone at the end.
     pub(super) has_changing_parts: bool,
+    /// The rows of an operation that changes them one at a time. Its functions may change all others.
+    pub pending: Option<(TableId, Arc<PendingSet>)>,
+    /// The results so far of a RETURNING that is evaluated after each row.
+    pub(super) row_results: Vec<RecordBatch>,
 }
 
 pub(super) struct ActiveTriggers {

@@ -68,7 +68,9 @@ impl RoutineHost for Session {
     }
 
     fn fork(&mut self) -> Self {
-        self.split()
+        let mut forked = self.split();
+        forked.code.running.may_fire = self.code.running.may_fire;
+        forked
     }
 
     fn rejoin(&mut self, forked: Self) {

@@ -181,7 +181,8 @@ impl Session {
             return None;
         }
         let mut session = self.split();
-        session.code.level.pending.extend(changed.map(|table| (table, None)));
+        let known = self.code.running.writes.pending.clone().map(|(table, rows)| (table, Some(rows)));
+        session.code.level.pending.extend(known.or(changed.map(|table| (table, None))));
         let borrower = Arc::new(Borrower::new(Some(session)));
         self.code.host.caller().borrower = Arc::downgrade(&borrower);
         Some(Loan(borrower))

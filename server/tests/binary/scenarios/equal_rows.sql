@@ -173,11 +173,11 @@ CREATE FUNCTION switched() RETURNS bigint LANGUAGE sql AS 'WITH u AS (UPDATE lam
 WITH gone AS (DELETE FROM m RETURNING n) SELECT sum(switched()) FROM generate_series(1, 5);
 SELECT * FROM lamp;
 
--- The trigger of one WHEN clause cannot replace a row of another. Whether PostgreSQL objects depends on its plan.
+-- The trigger of one WHEN clause cannot replace a row that another has yet to change.
 INSERT INTO m SELECT * FROM seed;
-CREATE OR REPLACE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE m SET v = 5 WHERE n = 1; RETURN OLD; END $$;
-CREATE TRIGGER act BEFORE DELETE ON m FOR EACH ROW EXECUTE FUNCTION act();
---! MERGE INTO m USING (VALUES (1), (7)) s (k) ON n = k WHEN MATCHED AND k = 7 THEN DELETE WHEN MATCHED THEN UPDATE SET v = 0;
+CREATE OR REPLACE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE m SET v = 5 WHERE n <> OLD.n; RETURN OLD; END $$;
+CREATE TRIGGER act BEFORE UPDATE OR DELETE ON m FOR EACH ROW WHEN (pg_trigger_depth() = 0) EXECUTE FUNCTION act();
+MERGE INTO m USING (VALUES (1), (7)) s (k) ON n = k WHEN MATCHED AND k = 7 THEN DELETE WHEN MATCHED THEN UPDATE SET v = 0;
 --> error 27000
 SELECT * FROM m ORDER BY n, v;
 

@@ -339,7 +339,7 @@ impl ConstraintChecker {
     }
 
     /// Queues the foreign keys and the AFTER triggers of rows that were replaced or deleted.
-    async fn queue_events(&mut self, rows: ChangedRows) -> Result<(), SqlError> {
+    pub(super) async fn queue_events(&mut self, rows: ChangedRows) -> Result<(), SqlError> {
         self.command.0 += 1;
         self.referenced.clear();
         if rows.gone.num_rows() == 0 {
@@ -433,7 +433,7 @@ impl ConstraintChecker {
         Ok(())
     }
 
-    async fn write_rows(
+    pub(super) async fn write_rows(
         &mut self,
         table: &Arc<Table>,
         gone: &RecordBatch,
@@ -534,6 +534,13 @@ impl ConstraintChecker {
         changed: RecordBatch,
         mut snapshot: StatementSnapshot,
     ) -> Result<(), SqlError> {
+        let event = event_of(&found, &changed);
+        if found.num_rows() > 1
+            && self.host.as_mut().is_some_and(|host| host.dml().triggers_read(table, event, &self.catalog))
+        {
+            let rows = ChangedRows { table: Arc::clone(table), gone: found, come: changed };
+            return Box::pin(self.write_action_singly(&rows, &snapshot)).await;
+        }
         let (kept, gone, come) = self.fire_before(table, found.clone(), changed, &snapshot).await?;
         if splits_twins(table, &found, &kept)? {
             snapshot = Box::pin(self.spare_twins_of(table, &gone, &snapshot)).await?;

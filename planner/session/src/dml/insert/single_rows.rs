@@ -1,4 +1,4 @@
-//! An INSERT whose values, defaults or checks read its own table. Each row is stored before the next one is computed.
+//! An INSERT whose volatile functions read its own table. Each row is stored before the next one is computed.
 
 use arrow::array::RecordBatch;
 use meridian_planner_base::error::SqlError;
@@ -8,12 +8,13 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statements::insert_values::Values;
 use meridian_proto::constraint::ConstraintKind;
 
+use crate::dml::constraint_checker::Upsert;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::{RoutineHost, RowCode};
+use crate::dml::row_results::ResultClauses;
 use crate::dml::rows::RowMaker;
 use crate::dml::table_writer::TableWriter;
 use crate::dml::write_context::WriteContext;
-use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::check;
 
 impl WriteExecutor<'_> {
@@ -24,20 +25,33 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> bool {
         let mut queries = insert.source.cells().iter().map(|group| &group.row).chain(insert.source.query());
-        queries.any(|rows| self.values_read(rows, &insert.table, context)) || self.maker_reads(maker, context)
+        queries.any(|rows| self.values_read(rows, &insert.table, context))
+            || self.compiled_code_reads(insert, maker, context)
+    }
+
+    /// Whether a default, a check or a DO UPDATE without subqueries reads its own table.
+    fn compiled_code_reads(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
+        self.maker_reads(maker, context)
+            || insert
+                .update()
+                .is_some_and(|update| self.values_read(&update.rows, &insert.table, context) && update.rows.is_scalar())
     }
 
     /// Whether a default or a check reads its own table.
-    fn maker_reads(&self, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
-        let table = &maker.table;
-        let omitted = table.schema.columns.iter().enumerate().filter(|(position, _)| !maker.given.contains(position));
-        let checks = table.constraints.iter().filter_map(|constraint| match &constraint.kind {
-            ConstraintKind::Check(text) => Some(text),
-            _ => None,
-        });
-        let mut texts = omitted.filter_map(|(_, column)| column.default.as_ref()).chain(checks);
+    pub(in crate::dml) fn maker_reads(&self, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
+        let reads = |text: &str| self.session.reads_table(RowCode::Expression(text), &maker.table, context.catalog);
+        let mut constraints = maker.table.constraints.iter();
+        self.defaults_read(maker, context.catalog)
+            || maker.is_tied_to_statement
+                && constraints.any(|constraint| matches!(&constraint.kind, ConstraintKind::Check(text) if reads(text)))
+    }
+
+    pub(in crate::dml) fn defaults_read(&self, maker: &RowMaker, catalog: &StatementCatalog) -> bool {
+        let omitted =
+            maker.table.schema.columns.iter().enumerate().filter(|(position, _)| !maker.given.contains(position));
+        let mut texts = omitted.filter_map(|(_, column)| column.default.as_ref());
         maker.is_tied_to_statement
-            && texts.any(|text| self.session.reads_table(RowCode::Expression(text), table, context.catalog))
+            && texts.any(|text| self.session.reads_table(RowCode::Expression(text), &maker.table, catalog))
     }
 
     pub(super) async fn insert_values_singly(
@@ -45,17 +59,21 @@ impl WriteExecutor<'_> {
         writer: &mut TableWriter,
         mut maker: RowMaker,
         values: &Values,
-        groups: &[CellGroup],
+        insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
         self.begin_single_rows();
-        let renews = self.maker_reads(&maker, context);
+        let renews = self.compiled_code_reads(insert, &maker, context);
+        let results = Some(insert.into()).filter(|clauses| self.results_read(*clauses, context));
         for row in 0..values.rows {
             check(context.cancel)?;
-            let cells: Vec<_> = groups.iter().filter_map(|group| cells_of_row(group, row)).collect();
+            let cells: Vec<_> = insert.source.cells().iter().filter_map(|group| cells_of_row(group, row)).collect();
             let computed = self.compute_cells_with_writes(&cells, context).await?;
+            if renews {
+                maker = self.recompile(writer, insert, context)?;
+            }
             let batch = self.rows_of_values(&maker, values, row..row + 1, &computed, context)?;
-            self.store_row(writer, batch, renews.then_some(&mut maker), context).await?;
+            self.insert_row(writer, batch, results, context).await?;
         }
         Ok(())
     }
@@ -65,48 +83,67 @@ impl WriteExecutor<'_> {
         writer: &mut TableWriter,
         mut maker: RowMaker,
         query: &OutputQuery,
+        insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
         let mut feed = self.start_feed(query, None, context).await?;
-        let renews = self.maker_reads(&maker, context);
+        let renews = self.compiled_code_reads(insert, &maker, context);
+        let results = Some(insert.into()).filter(|clauses| self.results_read(*clauses, context));
         while !feed.is_done() {
-            let row = self.next_row(&mut feed, context).await?;
-            let batch = maker.complete(row.columns(), 1)?;
-            self.store_row(writer, batch, renews.then_some(&mut maker), context).await?;
+            let Some(row) = self.next_row(&mut feed, context).await? else { continue };
+            if renews {
+                maker = self.recompile(writer, insert, context)?;
+            }
+            self.insert_row(writer, maker.complete(row.columns(), 1)?, results, context).await?;
         }
         Ok(())
     }
 
-    /// The functions of a maker read one snapshot, so `maker` is replaced by one whose snapshot has the row.
-    async fn store_row(
+    /// `results` is `None` if those clauses can wait for the last row.
+    async fn insert_row(
         &mut self,
         writer: &mut TableWriter,
         row: RecordBatch,
-        maker: Option<&mut RowMaker>,
+        results: Option<ResultClauses<'_>>,
         context: &WriteContext<'_>,
+    ) -> Result<(), SqlError> {
+        self.store_row(writer, row).await?;
+        let Some(clauses) = results else { return Ok(()) };
+        for written in writer.returned.as_mut().map(std::mem::take).unwrap_or_default() {
+            if written.num_rows() > 0 {
+                self.evaluate_results(clauses, &written, &written, context).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(in crate::dml) async fn store_row(
+        &mut self,
+        writer: &mut TableWriter,
+        row: RecordBatch,
     ) -> Result<(), SqlError> {
         self.send(writer, row).await?;
         self.send_held(writer, false).await?;
         self.writes(&mut None).settle().await?;
         self.renew(&mut writer.snapshot);
-        if let Some(maker) = maker {
-            // The row may have got a new chunk.
-            let view = self.session.gateway.cluster.catalog.current();
-            let snapshot = StatementSnapshot {
-                unseen: writer.snapshot.command,
-                version: view.version(),
-                view,
-                ..writer.snapshot.clone()
-            };
-            let StatementCatalog { view, source, .. } = self.session.statement_catalog(&snapshot);
-            let catalog = StatementCatalog { view, source, ..context.catalog.clone() };
-            let context = WriteContext {
-                environment: context.environment.clone(),
-                ..WriteContext::new(&catalog, context.parameters, context.cancel)
-            };
-            *maker = self.maker_for(writer, &maker.given, &context)?;
-        }
         Ok(())
+    }
+
+    /// Returns the maker for the next row. The subqueries of a DO UPDATE must keep the statement's snapshot.
+    fn recompile(
+        &mut self,
+        writer: &mut TableWriter,
+        insert: &BoundInsert,
+        context: &WriteContext<'_>,
+    ) -> Result<RowMaker, SqlError> {
+        let catalog = self.catalog_with_own_rows(&mut writer.snapshot, context.catalog);
+        let context = &context.with_catalog(&catalog);
+        if let Some(conflict) = &insert.conflict
+            && insert.update().is_some_and(|update| update.rows.is_scalar())
+        {
+            writer.upsert = Some(Upsert::new(conflict, &insert.table, self, context)?);
+        }
+        self.maker_for(writer, &insert.given, context)
     }
 }
 

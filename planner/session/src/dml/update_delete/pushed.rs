@@ -105,6 +105,7 @@ impl WriteExecutor<'_> {
             ),
             (change.cursor.is_some(), "a cursor has the row"),
             (fires, "the table has row triggers"),
+            (self.results_read(change.into(), context), "a volatile function reads the changed rows"),
             (!change.checks.is_empty(), "a view has a check option"),
             (is_update && moves, "a partitioning column is set"),
             (!is_update && keys_of(table).any(|(_, key)| !key.is_plain()), "a key has an expression or a condition"),

@@ -1,80 +1,136 @@
-//! An UPDATE or a DELETE whose values or BEFORE triggers read its own table. Each change is stored before the next one
-//! is computed.
+//! An UPDATE or a DELETE whose volatile functions or BEFORE triggers read its own table. Each change is stored before
+//! the next one is computed.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
 use futures::{StreamExt, stream};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::Outcome;
 use meridian_planner_binder::statement::BoundChange;
-use meridian_proto::catalog::Table;
-use meridian_proto::object::{Trigger, TriggerEvent};
+use meridian_planner_physical::keyed::KeyedExec;
+use meridian_proto::object::TriggerEvent;
 
-use super::{Changed, Search, SearchPlan, hashes_of_rows, may_change};
-use crate::dml::constraint_checker::may_have_twins;
+use super::{Changed, SearchPlan, hashes_of_rows};
+use crate::dml::constraint_checker::ChangeSequence;
 use crate::dml::executor::WriteExecutor;
-use crate::dml::pending_rows::PendingSet;
-use crate::dml::routine_host::{RoutineHost, RowCode};
-use crate::dml::row_feed::RowFeed;
-use crate::dml::table_keys::keys_of;
+use crate::dml::routine_host::RoutineHost;
+use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
+use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::ready;
 
-pub(super) struct SingleChanges {
-    feed: RowFeed,
-    pending: Arc<PendingSet>,
-    /// Hashes of the rows that were found more than once.
-    repeated: HashSet<u128>,
-}
-
-impl SingleChanges {
-    pub(super) fn has_twin(&self, table: &Table, row: &RecordBatch) -> Result<bool, SqlError> {
-        Ok(may_have_twins(table) && hashes_of_rows(table, row)?.iter().any(|hash| self.repeated.contains(hash)))
-    }
-}
-
 impl WriteExecutor<'_> {
-    pub(super) fn sees_earlier_changes(&self, change: &BoundChange, context: &WriteContext<'_>) -> bool {
-        let table = &change.table;
-        let event = if change.assigned.is_some() { TriggerEvent::Update } else { TriggerEvent::Delete };
-        // Rows may swap their keys, as with `SET id = id + 1`, only if they are written together.
-        let sets_key = event == TriggerEvent::Update
-            && keys_of(table).flat_map(|(key, _)| &key.columns).any(|id| may_change(change, table, *id));
-        let reads = |trigger: &Trigger| self.session.reads_table(RowCode::Trigger(trigger), table, context.catalog);
-        self.values_read(&change.rows, table, context) || !sets_key && self.before_row(table, event).iter().any(reads)
+    pub(super) fn needs_single_rows(
+        &self,
+        change: &BoundChange,
+        found: &SearchPlan,
+        context: &WriteContext<'_>,
+    ) -> bool {
+        let maker_reads = || found.maker.as_ref().is_some_and(|maker| self.maker_reads(maker, context));
+        self.results_read(change.into(), context)
+            || !found.query.is::<KeyedExec>() && (self.sees_earlier_changes(change, context) || maker_reads())
     }
 
-    /// Finds all rows. The search gets them through [`Self::next_change`].
-    pub(super) async fn search_singly(
+    pub(in crate::dml) fn sees_earlier_changes(&self, change: &BoundChange, context: &WriteContext<'_>) -> bool {
+        let event = if change.assigned.is_some() { TriggerEvent::Update } else { TriggerEvent::Delete };
+        self.values_read(&change.rows, &change.table, context)
+            || self.triggers_read(&change.table, event, context.catalog)
+    }
+
+    /// Returns the number of changed rows, and the result of RETURNING.
+    pub(super) async fn change_singly(
         &mut self,
         change: &BoundChange,
         context: &WriteContext<'_>,
         found: SearchPlan,
-    ) -> Result<(Search, SingleChanges), SqlError> {
+        mut snapshot: StatementSnapshot,
+    ) -> Result<(u64, Option<Outcome>), SqlError> {
+        let table = &change.table;
         let numbered = change.needs_numbers().then(|| change.numbered_rows());
-        let feed = self.start_feed(numbered.as_ref().unwrap_or(&change.rows), Some(change.table.id), context).await?;
-        let hashes = hashes_of_rows(&change.table, &feed.rows)?;
-        let mut seen = HashSet::new();
-        let repeated = hashes.iter().copied().filter(|hash| !seen.insert(*hash)).collect();
-        let pending = Arc::new(PendingSet::new(hashes));
-        self.note_all_rows(Some(Arc::clone(&pending)));
-        Ok((self.search_of(change, found, stream::empty().boxed()), SingleChanges { feed, pending, repeated }))
+        let mut feed = self.start_feed(numbered.as_ref().unwrap_or(&change.rows), Some(table.id), context).await?;
+        let mut search = self.search_of(change, found, stream::empty().boxed());
+        let mut sequence = match self.twins_to_count(&search, &mut snapshot) {
+            Some(_) => ChangeSequence::for_any_rows(table),
+            None => ChangeSequence::for_rows(table, &feed.rows)?,
+        };
+        self.begin_sequence(&sequence);
+        let results_read = self.results_read(change.into(), context);
+        let renews = search.plan.maker.as_ref().is_some_and(|maker| self.maker_reads(maker, context));
+        let (mut count, mut returned) = (0, Vec::new());
+        while !feed.is_done() {
+            let Some(row) = self.next_row(&mut feed, context).await? else { continue };
+            if let Some(maker) = search.plan.maker.as_mut().filter(|_| renews) {
+                let catalog = self.catalog_with_own_rows(&mut snapshot, context.catalog);
+                let renewed = RowMaker::new(
+                    Arc::clone(table),
+                    maker.given.clone(),
+                    &self.planning_in(&context.with_catalog(&catalog)),
+                )?;
+                *maker = self.for_triggers(renewed, TriggerEvent::Update);
+            }
+            search.rows = ready(row);
+            let changed = search.next_portion(usize::MAX).await?;
+            let Some(Changed { come, written, .. }) =
+                self.store_change(&mut sequence, changed, &mut snapshot, context).await?
+            else {
+                continue;
+            };
+            count += 1;
+            if results_read {
+                self.evaluate_results(change.into(), &come, &written, context).await?;
+            } else {
+                self.check_views(&change.checks, table, &come, context).await?;
+                returned.extend(change.returning.is_some().then_some(written));
+            }
+            if let Some(cursor) = &change.cursor {
+                self.session.cursors.note_change(cursor, table, come).await?;
+            }
+        }
+        self.finish_sequence(&mut sequence, &mut snapshot, context).await?;
+        let Some(returning) = &change.returning else { return Ok((count, None)) };
+        let outcome =
+            self.returned(returning, &concat_batches(&search.plan.written, &returned)?, change.tag(), context).await?;
+        Ok((count, Some(self.with_row_results(outcome)?)))
     }
 
-    pub(super) async fn next_change(
+    /// Makes the statement's triggers and functions report their own changes of the sequence's rows.
+    pub(in crate::dml) fn begin_sequence(&mut self, sequence: &ChangeSequence) {
+        self.note_all_rows(Some(Arc::clone(&sequence.pending)));
+        self.session.write_state_mut().pending = Some((sequence.table.id, Arc::clone(&sequence.pending)));
+    }
+
+    /// Fires the BEFORE triggers of at most one row, and stores its change; `None` if no row is left.
+    pub(in crate::dml) async fn store_change(
         &mut self,
-        search: &mut Search,
-        rows: &mut SingleChanges,
+        sequence: &mut ChangeSequence,
+        changed: Changed,
+        snapshot: &mut StatementSnapshot,
         context: &WriteContext<'_>,
-    ) -> Result<Changed, SqlError> {
-        self.writes(&mut None).settle().await?;
-        if !rows.feed.is_done() {
-            search.rows = ready(self.next_row(&mut rows.feed, context).await?);
+    ) -> Result<Option<Changed>, SqlError> {
+        sequence.pending.check_unchanged(&sequence.table, &hashes_of_rows(&sequence.table, &changed.gone)?)?;
+        let changed = self.before_change(&sequence.table, changed, snapshot, context).await?;
+        if changed.gone.num_rows() == 0 {
+            return Ok(None);
         }
-        let changed = search.next_portion(usize::MAX).await?;
-        search.is_done = rows.feed.is_done();
-        rows.pending.check_unchanged(&search.table, &hashes_of_rows(&search.table, &changed.gone)?)?;
-        Ok(changed)
+        let mut checker = self.checker(None, context.catalog, snapshot.command, context.cancel);
+        let applied = Box::pin(checker.apply_next(sequence, &changed.gone, &changed.come, snapshot)).await;
+        self.give_back(checker);
+        applied.map(|()| Some(changed))
+    }
+
+    pub(in crate::dml) async fn finish_sequence(
+        &mut self,
+        sequence: &mut ChangeSequence,
+        snapshot: &mut StatementSnapshot,
+        context: &WriteContext<'_>,
+    ) -> Result<(), SqlError> {
+        self.note_all_rows(None);
+        self.session.write_state_mut().pending = None;
+        self.renew(snapshot);
+        let mut checker = self.checker(None, context.catalog, snapshot.command, context.cancel);
+        let applied = Box::pin(checker.apply_postponed(sequence, snapshot)).await;
+        self.give_back(checker);
+        applied
     }
 }

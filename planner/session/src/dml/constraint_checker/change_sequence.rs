@@ -1,0 +1,121 @@
+//! Stores the changes of one operation one at a time, so that the code for each row sees the earlier ones. Keys are
+//! still judged as a whole: a row whose new key is taken waits for the end, since a later row may free that key.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::UNIQUE_VIOLATION;
+
+use super::ConstraintChecker;
+use super::tombstones::may_have_twins;
+use crate::dml::after_events::ChangedRows;
+use crate::dml::pending_rows::PendingSet;
+use crate::dml::update_delete::hashes_of_rows;
+use crate::statement_snapshot::StatementSnapshot;
+
+pub(crate) struct ChangeSequence {
+    pub table: Arc<Table>,
+    pub pending: Arc<PendingSet>,
+    /// Hashes of the rows that have twins; `None` if any row may have one.
+    repeated: Option<HashSet<u128>>,
+    /// Old and new versions of the rows that wait for their keys.
+    postponed: Vec<(RecordBatch, RecordBatch)>,
+}
+
+impl ChangeSequence {
+    /// For rows that are not known in advance, or that lack some of their twins.
+    pub fn for_any_rows(table: &Arc<Table>) -> Self {
+        Self { table: Arc::clone(table), pending: Arc::default(), repeated: None, postponed: Vec::new() }
+    }
+
+    /// For rows that include all of their twins. Their first columns are the table's.
+    pub fn for_rows(table: &Arc<Table>, rows: &RecordBatch) -> Result<Self, SqlError> {
+        let hashes = hashes_of_rows(table, rows)?;
+        let mut seen = HashSet::new();
+        let repeated = Some(hashes.iter().copied().filter(|hash| !seen.insert(*hash)).collect());
+        Ok(Self { pending: Arc::new(PendingSet::new(hashes)), repeated, ..Self::for_any_rows(table) })
+    }
+}
+
+impl ConstraintChecker {
+    /// Replaces or deletes a row that was read at `snapshot`, and queues its foreign keys and AFTER triggers.
+    pub(crate) async fn apply_next(
+        &mut self,
+        sequence: &mut ChangeSequence,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<(), SqlError> {
+        if come.num_rows() > 0
+            && let Some(watch) = self.watch(&sequence.table)?
+            && watch.hashes(gone)? != watch.hashes(come)?
+        {
+            self.lock_rows(&sequence.table, gone, snapshot).await?;
+            match self.check_keys_of_change(&watch, &sequence.table, gone, come).await {
+                Err(error) if error.sqlstate == UNIQUE_VIOLATION => {
+                    sequence.postponed.push((gone.clone(), come.clone()));
+                    return Ok(());
+                }
+                checked => checked?,
+            }
+        }
+        self.store_changes(sequence, gone.clone(), come.clone(), snapshot).await
+    }
+
+    pub(crate) async fn apply_postponed(
+        &mut self,
+        sequence: &mut ChangeSequence,
+        snapshot: &StatementSnapshot,
+    ) -> Result<(), SqlError> {
+        let schema = sequence.table.schema.arrow();
+        let gone = concat_batches(&schema, sequence.postponed.iter().map(|(gone, _)| gone))?;
+        let come = concat_batches(&schema, sequence.postponed.iter().map(|(_, come)| come))?;
+        sequence.postponed.clear();
+        self.store_changes(sequence, gone, come, snapshot).await
+    }
+
+    async fn store_changes(
+        &mut self,
+        sequence: &ChangeSequence,
+        gone: RecordBatch,
+        come: RecordBatch,
+        snapshot: &StatementSnapshot,
+    ) -> Result<(), SqlError> {
+        if gone.num_rows() == 0 {
+            return Ok(());
+        }
+        let ChangeSequence { table, pending, repeated, .. } = sequence;
+        let hashes = hashes_of_rows(table, &gone)?;
+        pending.check_unchanged(table, &hashes)?;
+        // The code that runs for the next row must find the twins of this one, so they cannot wait for the last row.
+        let has_twins = may_have_twins(table)
+            && repeated.as_ref().is_none_or(|repeated| hashes.iter().any(|hash| repeated.contains(hash)));
+        let snapshot =
+            if has_twins { Box::pin(self.spare_twins_of(table, &gone, snapshot)).await? } else { snapshot.clone() };
+        self.write_rows(table, &gone, &come, &snapshot, false).await?;
+        self.writes.settle().await?;
+        self.queue_events(ChangedRows { table: Arc::clone(table), gone, come }).await
+    }
+
+    /// The action of a foreign key on a table whose BEFORE triggers read that table.
+    pub(super) async fn write_action_singly(
+        &mut self,
+        rows: &ChangedRows,
+        snapshot: &StatementSnapshot,
+    ) -> Result<(), SqlError> {
+        let table = &rows.table;
+        let mut sequence = ChangeSequence::for_rows(table, &rows.gone)?;
+        self.host.iter_mut().for_each(|host| host.dml().note_all_rows(Some(Arc::clone(&sequence.pending))));
+        for ChangedRows { gone, come, .. } in (0..rows.gone.num_rows()).map(|index| rows.row(index)) {
+            let (_, gone, come) = self.fire_before(table, gone, come, snapshot).await?;
+            self.apply_next(&mut sequence, &gone, &come, snapshot).await?;
+            self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, &gone, come.num_rows() > 0))?;
+        }
+        self.host.iter_mut().for_each(|host| host.dml().note_all_rows(None));
+        self.apply_postponed(&mut sequence, snapshot).await
+    }
+}
