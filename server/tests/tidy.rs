@@ -258,7 +258,10 @@ fn nothing_unfinished_is_left() {
 #[test]
 fn patterns_of_syntax_nodes_name_every_field() {
     check_all(|path, source| {
-        if !path.starts_with("planner/syntax/src") && !path.starts_with("planner/binder/src") {
+        if !["syntax", "binder", "catalog", "session"]
+            .iter()
+            .any(|name| path.starts_with(&format!("planner/{name}/src")))
+        {
             return vec![];
         }
         let code = source.code.join(" ");
@@ -267,6 +270,7 @@ fn patterns_of_syntax_nodes_name_every_field() {
         let imported: Vec<_> = imports
             .flat_map(|list| list.split([',', '}']))
             .filter_map(|item| item.rsplit([':', '{', ' ']).find(|word| !["", "self"].contains(word)))
+            .chain(["sqlparser"])
             .collect();
         let mut open = Vec::new();
         let mut faults = Vec::new();

@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use meridian_planner_base::typed_values::needs_type;
+use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::names::{starred_name, written_name};
 use meridian_planner_syntax::routines::program::OnConflict;
 use meridian_planner_syntax::statements::insert_values::{Values, VariableCell};
@@ -17,6 +18,8 @@ use crate::types::{Field, Type};
 
 pub trait VariableScope: fmt::Debug + Send + Sync {
     fn on_conflict(&self) -> OnConflict;
+
+    fn grammar(&self) -> SqlGrammar;
 
     /// The meaning of `[label.]variable[.field]` or `$1`. A field that its record lacks is an error, unless the name
     /// means a column.

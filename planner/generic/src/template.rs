@@ -106,7 +106,8 @@ impl Template {
     /// Creates a generic plan. An error means that the plan cannot be cached, not that the statement is wrong.
     pub fn make(asked: &Asked) -> Result<(Shape, Self), SqlError> {
         // Parsed from the query's own text. Within a longer statement, its constants have other positions.
-        let tree = parse_client_statement(asked.fingerprint.text())?;
+        let grammar = variables_of(asked.environment, asked.parameters).map(|variables| variables.scope.grammar());
+        let tree = grammar.unwrap_or_default().apply(|| parse_client_statement(asked.fingerprint.text()))?;
         let mut held = BTreeSet::new();
         // The second attempt keeps constants whose types cannot be found from their texts alone.
         for _ in 0..2 {

@@ -8,6 +8,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::{Callee, Declared};
 use meridian_planner_catalog::routines::datum::Type;
+use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::plpgsql::{parse_program, split_statements};
 use meridian_planner_syntax::routines::program::{Program, Sql};
 use meridian_planner_syntax::routines::routine::Routine;
@@ -27,8 +28,8 @@ const TEXT_BYTES_MAX: usize = 32 << 10;
 pub struct RoutineCache {
     /// Bodies by OID, with the definitions from which they were parsed.
     bodies: BTreeMap<u32, (Routine, Arc<RoutineBody>)>,
-    /// Statements of EXECUTE and casts, by their texts and numbers of parameters.
-    dynamic: HashMap<(String, usize), Arc<Sql>>,
+    /// Statements of EXECUTE and casts, by their texts, numbers of parameters and grammars.
+    dynamic: HashMap<(String, usize, SqlGrammar), Arc<Sql>>,
     prepared: BTreeMap<u64, Vec<Arc<PreparedSql>>>,
     pub(crate) types: HashMap<String, Declared>,
 }
@@ -57,11 +58,13 @@ pub(crate) struct CompiledExpression {
 
 impl RoutineBody {
     pub fn parse(routine: &Routine) -> Result<Self, SqlError> {
-        if routine.language == "sql" {
-            split_statements(&routine.body).map(Self::Sql)
-        } else {
-            parse_program(&routine.body).map(Self::Program)
-        }
+        routine.grammar.apply(|| {
+            if routine.language == "sql" {
+                split_statements(&routine.body).map(Self::Sql)
+            } else {
+                parse_program(&routine.body).map(Self::Program)
+            }
+        })
     }
 }
 
@@ -90,11 +93,11 @@ impl RoutineCache {
     }
 
     fn dynamic_bytes(&self) -> usize {
-        self.dynamic.keys().map(|(text, _)| text.len()).sum()
+        self.dynamic.keys().map(|(text, ..)| text.len()).sum()
     }
 
-    pub(crate) fn dynamic(&mut self, text: String, parameter_count: usize) -> Arc<Sql> {
-        let key = (text, parameter_count);
+    pub(crate) fn dynamic(&mut self, text: String, parameter_count: usize, grammar: SqlGrammar) -> Arc<Sql> {
+        let key = (text, parameter_count, grammar);
         if let Some(sql) = self.dynamic.get(&key) {
             return Arc::clone(sql);
         }
@@ -103,7 +106,9 @@ impl RoutineCache {
                 self.prepared.remove(&evicted.id);
             }
         }
-        Arc::clone(self.dynamic.entry(key).or_insert_with_key(|(text, _)| Arc::new(Sql::statement(text))))
+        Arc::clone(
+            self.dynamic.entry(key).or_insert_with_key(|(text, ..)| Arc::new(grammar.apply(|| Sql::statement(text)))),
+        )
     }
 
     pub(crate) fn find(&self, sql: &Sql, frame: &CallFrame) -> Option<Arc<PreparedSql>> {

@@ -37,8 +37,14 @@ impl RoutineInterpreter<'_> {
         if let Some(column) = self.call_at_once(callee, &given, count)? {
             return Ok(Results { columns: vec![column], counts: vec![1; count] });
         }
-        let defaults: Vec<_> =
-            callee.routine.parameters.iter().map(|of| of.default.as_deref().map(Sql::expression)).collect();
+        let defaults: Vec<_> = callee.routine.grammar.apply(|| {
+            callee
+                .routine
+                .parameters
+                .iter()
+                .map(|parameter| parameter.default.as_deref().map(Sql::expression))
+                .collect()
+        });
         let (mut pieces, mut counts, mut memory) =
             (Vec::new(), Vec::with_capacity(count), Some(self.executor.memory()));
         for row in 0..count {

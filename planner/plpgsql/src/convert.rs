@@ -7,6 +7,7 @@ use meridian_pgtypes::ColumnBuilder;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::callee::Declared;
 use meridian_planner_catalog::routines::datum::{Datum, Type, record_fields};
+use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::DATATYPE_MISMATCH;
 
@@ -33,7 +34,8 @@ impl RoutineInterpreter<'_> {
         };
         if datum.of.is_assigned_by_cast(&of) || of.name.is_some() {
             let as_text = if of.name.is_some() && of.sql == SqlType::Text { "::text" } else { "" };
-            let sql = self.executor.cache().dynamic(format!("SELECT $1::{}{as_text}", of.shown()), 1);
+            let sql =
+                self.executor.cache().dynamic(format!("SELECT $1::{}{as_text}", of.shown()), 1, SqlGrammar::Current);
             let input =
                 FrameVariable::with("$1", VariableValue::Scalar(datum.clone()), Declared::Value(datum.of.clone()));
             if let Some(cast) =

@@ -10,6 +10,7 @@ use meridian_planner_base::statement_text::split;
 use meridian_planner_binder::types;
 use meridian_planner_catalog::routines::datum::{Datum, Type};
 use meridian_planner_logical::relations::Relations;
+use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::program::{Source, Sql};
 use meridian_proto::SqlType;
 use meridian_proto::rows::batch_bytes;
@@ -41,20 +42,20 @@ impl RoutineInterpreter<'_> {
         frame: &CallFrame,
         source: &Source,
     ) -> Result<RunnableSql, SqlError> {
-        let (text, using) = match source {
+        let (text, using, grammar) = match source {
             Source::Static(sql) => return self.runnable(frame, sql),
-            Source::Dynamic { text, using } => (self.evaluate_text(frame, text).await?, using),
+            Source::Dynamic { text, using } => (self.evaluate_text(frame, text).await?, using, text.grammar),
         };
         let text =
             text.ok_or_else(|| SqlError::new(NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null"))?;
-        if using.is_empty() {
+        if using.is_empty() && grammar == SqlGrammar::Current {
             return self.without_variables(text);
         }
         let mut values = CallFrame::default();
         for (number, sql) in (1..).zip(using) {
             values.declare(&format!("${number}"), self.evaluate(frame, sql).await?);
         }
-        let sql = self.executor.cache().dynamic(text, using.len());
+        let sql = self.executor.cache().dynamic(text, using.len(), grammar);
         self.runnable(&values, &sql)
     }
 

@@ -13,6 +13,7 @@ use meridian_planner_catalog::routines::callee::Callee;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Planning;
+use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::statement::Call;
 use meridian_planner_syntax::statement::Statement;
 
@@ -45,7 +46,7 @@ pub trait StatementExecutor: Send {
 
     fn notify(&self, notice: Notice) -> Result<(), SqlError>;
 
-    fn parse(&self, text: &str) -> Result<Vec<Statement>, SqlError>;
+    fn parse(&self, text: &str, grammar: SqlGrammar) -> Result<Vec<Statement>, SqlError>;
 
     fn execute<'a>(&'a mut self, statement: NestedStatement<'a>) -> SqlFuture<'a, Outcome>;
 

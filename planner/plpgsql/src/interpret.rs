@@ -415,10 +415,11 @@ impl RoutineInterpreter<'_> {
             [Statement::Code(code)] if let CodeStatement::Call(call) = code.as_ref() => call,
             [Statement::Code(code)]
                 if let CodeStatement::RunJob(call) = code.as_ref()
-                    && self.executor.catalog().is_path_of_routine(&call.name) =>
+                    && self.has_procedure_for(call, &runnable.variables) =>
             {
                 call
             }
+            [Statement::Call(_, call)] if self.has_procedure_for(call, &runnable.variables) => call.as_ref(),
             _ => return self.run(runnable).await.map(drop),
         };
         for ProcedureOutput { argument, value } in self.executor.call(call, &runnable.variables).await? {

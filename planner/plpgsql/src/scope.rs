@@ -12,6 +12,7 @@ use meridian_planner_binder::variables::{ScopedVariable, VariableParameter, Vari
 use meridian_planner_catalog::routines::datum::{Fields, Type};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::relations::Relations;
+use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::names::parameter_name;
 use meridian_planner_syntax::routines::program::OnConflict;
 use meridian_planner_syntax::routines::qualified;
@@ -23,6 +24,7 @@ use crate::frame::{CallFrame, VariableReference, VariableValue};
 #[derive(Debug, Default)]
 pub(crate) struct StatementScope {
     on_conflict: OnConflict,
+    grammar: SqlGrammar,
     by_name: BTreeMap<Vec<String>, Result<ScopedVariable, SqlError>>,
     parameters: Vec<(ValueSource, Type, VariableParameter)>,
     /// The variables that any name may mean, by their positions in the frame.
@@ -54,6 +56,10 @@ impl VariableScope for StatementScope {
         self.on_conflict
     }
 
+    fn grammar(&self) -> SqlGrammar {
+        self.grammar
+    }
+
     fn find(&self, name: &[String]) -> Option<&Result<ScopedVariable, SqlError>> {
         self.by_name.get(name)
     }
@@ -61,8 +67,13 @@ impl VariableScope for StatementScope {
 
 impl StatementScope {
     /// `names` are all dotted names of the statement.
-    pub(crate) fn new(frame: &CallFrame, names: &[Vec<String>], catalog: &dyn Fn() -> StatementCatalog) -> Self {
-        let mut scope = Self { on_conflict: frame.on_conflict, ..Self::default() };
+    pub(crate) fn new(
+        frame: &CallFrame,
+        names: &[Vec<String>],
+        grammar: SqlGrammar,
+        catalog: &dyn Fn() -> StatementCatalog,
+    ) -> Self {
+        let mut scope = Self { on_conflict: frame.on_conflict, grammar, ..Self::default() };
         for (position, variable) in frame.variables.iter().enumerate() {
             if names.iter().flatten().any(|part| variable.is_named(part)) {
                 scope.expected.push((position, VariableType::of(&variable.value)));
@@ -122,7 +133,7 @@ impl StatementScope {
             self.parameters.iter().map(|(.., VariableParameter { declared, domain_oid, is_zero_based, .. })| {
                 format!("{:?}", (&declared.of, declared.typmod, domain_oid, is_zero_based))
             });
-        names.chain(types).chain([format!("{:?}", self.on_conflict)]).collect()
+        names.chain(types).chain([format!("{:?}", (self.on_conflict, self.grammar))]).collect()
     }
 }
 

@@ -8,8 +8,10 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::types::Field;
 use meridian_planner_binder::variables::{StatementVariables, VariableScope, with_variable_cells};
 use meridian_planner_catalog::routines::datum::{Datum, Type};
+use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::names::{lone_expression, written_name};
 use meridian_planner_syntax::routines::program::{ParsedSql, Sql};
+use meridian_planner_syntax::routines::statement::Call;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INTERNAL_ERROR};
 
@@ -27,7 +29,7 @@ pub(crate) struct RunnableSql {
 
 impl RoutineInterpreter<'_> {
     pub fn parsed<'a>(&self, sql: &'a Sql) -> Result<&'a ParsedSql, SqlError> {
-        sql.parsed(&|text| self.executor.parse(text))
+        sql.parsed(&|text| self.executor.parse(text, sql.grammar))
     }
 
     /// The columns of a query; `None` for another statement.
@@ -41,12 +43,22 @@ impl RoutineInterpreter<'_> {
         Ok(Some(planning.bind(&*query.tree()?)?.columns()))
     }
 
+    /// Whether a user's procedure comes before the built-in one that a CALL names.
+    pub fn has_procedure_for(&self, call: &Call, VariableValues { scope, parameters }: &VariableValues) -> bool {
+        let catalog = self.executor.catalog();
+        let variables = scope.clone().map(|scope| StatementVariables::new(scope, parameters.len()));
+        catalog.has_procedure_for(
+            call,
+            &self.executor.planning(&catalog).with_parameters(parameters).with_variables(variables),
+        )
+    }
+
     pub(crate) fn prepare(&mut self, frame: &CallFrame, sql: &Sql) -> Result<Arc<PreparedSql>, SqlError> {
         if let Some(prepared) = self.executor.cache().find(sql, frame) {
             return Ok(prepared);
         }
         let ParsedSql { statements, names } = self.parsed(sql)?;
-        let scope = Arc::new(StatementScope::new(frame, names, &|| self.executor.catalog()));
+        let scope = Arc::new(StatementScope::new(frame, names, sql.grammar, &|| self.executor.catalog()));
         let lone_variable = match statements.as_slice() {
             [Statement::Query(query)] => {
                 lone_expression(&*query.tree()?).and_then(|expr| frame.find(&written_name(expr)?.parts))
@@ -63,7 +75,11 @@ impl RoutineInterpreter<'_> {
         let prepared = self.prepare(frame, sql)?;
         let scope = &prepared.scope;
         let parameters = scope.values(frame)?.into_iter().map(|values| ScalarValue::try_from_array(&values, 0));
-        let parameters = parameters.collect::<Result<Vec<_>, _>>()?;
+        let mut parameters = parameters.collect::<Result<Vec<_>, _>>()?;
+        // The binder and the plan cache learn the grammar from the scope, which only a statement with parameters has.
+        if parameters.is_empty() && sql.grammar == SqlGrammar::Legacy {
+            parameters.push(true.into());
+        }
         let nulls: Vec<bool> = parameters.iter().map(ScalarValue::is_null).collect();
         let mut scoped = prepared.scoped.lock().unwrap_or_else(PoisonError::into_inner);
         if !scoped.contains_key(&nulls) {
@@ -82,7 +98,11 @@ impl RoutineInterpreter<'_> {
     }
 
     pub(crate) fn without_variables(&self, text: String) -> Result<RunnableSql, SqlError> {
-        Ok(RunnableSql { statements: self.executor.parse(&text)?.into(), text, variables: VariableValues::default() })
+        Ok(RunnableSql {
+            statements: self.executor.parse(&text, SqlGrammar::Current)?.into(),
+            text,
+            variables: VariableValues::default(),
+        })
     }
 
     /// Evaluates an expression over variables with `rows` values each; `None` if it needs a plan.

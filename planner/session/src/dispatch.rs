@@ -10,6 +10,7 @@ use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_binder::session_calls::LoneCall;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::statement::{Call, CodeStatement};
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::{WriteStatement, has_write};
 use meridian_proto::SqlType;
@@ -65,7 +66,12 @@ impl Session {
             Statement::DiscardTemporary => Box::pin(self.discard_temporary(cancel)).await,
             Statement::CopyFrom(copy) => self.dml().copy_from(copy, cancel).await,
             Statement::CopyTo(copy) => self.dml().copy_to(copy, cancel).await,
-            Statement::Call(query) => match Box::pin(self.ddl().called_refresh(query, parameters, cancel)).await? {
+            Statement::Call(_, call)
+                if Box::pin(RoutineExecutor::new(self).has_procedure_for(call, parameters)).await? =>
+            {
+                RoutineExecutor::new(self).run_call(call, parameters).await
+            }
+            Statement::Call(query, _) => match Box::pin(self.ddl().called_refresh(query, parameters, cancel)).await? {
                 Some((refresh, batches)) => Box::pin(self.ddl().refresh_in_batches(refresh, batches, cancel)).await,
                 None => self.call(query, parameters, cancel).await,
             },
@@ -206,7 +212,11 @@ impl Session {
                 (Box::pin(self.describe(&write, known)).await?.0, None)
             }
             Statement::CreateTableAs(create) => (self.describe_query(&create.query, known).await?.0, None),
-            Statement::Call(query) => {
+            Statement::Call(query, call) => {
+                let catalog = self.describing_catalog(true).await?;
+                if catalog.has_procedure_for(call, &self.planning(&catalog).with_types(known)) {
+                    return describe_code(self, &catalog, &CodeStatement::Call(Call::clone(call)), known);
+                }
                 let arguments = called_procedure(query, &[REFRESH, REFRESH_POLICY]).map(|(_, arguments)| arguments);
                 (self.describe_query(arguments.as_ref().unwrap_or(query), known).await?.0, None)
             }

@@ -233,7 +233,7 @@ impl Bench {
     ) -> Result<(Vec<OutputColumn>, Arc<dyn ExecutionPlan>), SqlError> {
         let query = match parse(sql)?.remove(0) {
             Statement::Query(query) => query.tree()?,
-            Statement::Call(query) => query,
+            Statement::Call(query, _) => query,
             Statement::Refused(error) => return Err(error),
             other => panic!("{sql}: {other:?}"),
         };

@@ -6,6 +6,7 @@ use sqlparser::keywords::Keyword as K;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use crate::grammar::is_legacy;
 use crate::keywords::keyword;
 
 /// The author of a text.
@@ -60,6 +61,7 @@ fn has_interval_operand(parser: &Parser, at: usize, origin: TextOrigin) -> bool 
         Token::Number(..) | Token::Placeholder(_) | Token::LParen => true,
         Token::Word(next) if follows_operand(next.keyword) || next.value.eq_ignore_ascii_case("isnull") => false,
         Token::Word(_) if origin == TextOrigin::Printed => is_upper_case(parser, at),
+        Token::Word(_) if is_legacy() => true,
         Token::Word(_) => {
             let has_operator_class = word_at(parser, 0) == K::CREATE
                 && (1..=2).any(|at| word_at(parser, at) == K::INDEX)
@@ -75,6 +77,7 @@ fn has_interval_operand(parser: &Parser, at: usize, origin: TextOrigin) -> bool 
 pub(crate) fn is_table_alias(parser: &Parser, origin: TextOrigin) -> Option<bool> {
     let (at, next) = (parser.index() - 1, word_at(parser, parser.index()));
     Some(match word_at(parser, at) {
+        _ if is_legacy() => return None,
         K::EXPLAIN | K::VIEW | K::OPEN | K::PARTITION | K::PREWHERE | K::SETTINGS | K::FORMAT | K::OUTPUT => true,
         K::MATCH_RECOGNIZE | K::PIVOT | K::UNPIVOT | K::START => true,
         K::SORT | K::CLUSTER | K::DISTRIBUTE | K::CONNECT => next != K::BY,
@@ -107,6 +110,7 @@ fn is_join_word(parser: &Parser, at: usize, origin: TextOrigin) -> bool {
     if origin == TextOrigin::Printed {
         return is_upper_case(parser, at);
     }
+
     let mentions = |name: usize, as_qualifier: bool| {
         let is_mention = |at: &usize| match (&parser.token_at(*at).token, &parser.token_at(name).token) {
             (Token::Word(word), Token::Word(name)) => word.value.eq_ignore_ascii_case(&name.value),

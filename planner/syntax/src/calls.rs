@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn arguments_of_a_refresh_come_by_position_or_name() {
         let placed = |arguments: &str| {
-            let Statement::Call(call) = parse(&format!("CALL {REFRESH}({arguments})")).unwrap().remove(0) else {
+            let Statement::Call(call, _) = parse(&format!("CALL {REFRESH}({arguments})")).unwrap().remove(0) else {
                 panic!()
             };
             called_procedure(&call, &[REFRESH]).map(|(_, query)| query.to_string())
@@ -173,11 +173,12 @@ mod tests {
 
     #[test]
     fn procedures_are_called_under_hidden_names() {
-        let Statement::Call(query) = parse("CALL public.recompress_chunk('c', true)").unwrap().remove(0) else {
+        let Statement::Call(query, _) = parse("CALL public.recompress_chunk('c', true)").unwrap().remove(0) else {
             panic!()
         };
         assert_eq!(query.to_string(), format!("SELECT \"{}\"('c', true)", hidden_name("recompress_chunk")));
-        let Statement::Call(query) = parse("CALL _timescaledb_functions.policy_retention(1, '{}')").unwrap().remove(0)
+        let Statement::Call(query, _) =
+            parse("CALL _timescaledb_functions.policy_retention(1, '{}')").unwrap().remove(0)
         else {
             panic!()
         };

@@ -5,11 +5,15 @@ use sqlparser::keywords::Keyword as K;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
+use crate::grammar::is_legacy;
 use crate::ignored_clauses::note_ignored;
 use crate::keywords::keyword;
 
 /// `None` leaves the next option to sqlparser.
 pub(crate) fn column_option(parser: &mut Parser) -> Result<Option<ColumnOption>, ParserError> {
+    while is_legacy() && is_auto_increment(&parser.peek_token_ref().token) {
+        parser.advance_token();
+    }
     while parser.parse_one_of_keywords(&[K::ASC, K::DESC]).is_some() {
         note_ignored("ASC or DESC of a column");
     }
@@ -18,7 +22,7 @@ pub(crate) fn column_option(parser: &mut Parser) -> Result<Option<ColumnOption>,
             return Ok(None);
         }
         [K::GENERATED, K::ALWAYS, K::AS, ..] if parser.peek_nth_token_ref(3).token == Token::LParen => return Ok(None),
-        [K::GENERATED | K::AS, ..] | [K::ON, K::UPDATE, ..] => {
+        [K::GENERATED | K::AS, ..] | [K::ON, K::UPDATE, ..] if !is_legacy() => {
             return parser.expected_ref("an option of a column", parser.peek_token_ref());
         }
         [K::UNIQUE, K::NULLS, K::NOT, K::DISTINCT, _] => (NullsDistinctOption::NotDistinct, 4),
@@ -37,4 +41,9 @@ pub(crate) fn column_option(parser: &mut Parser) -> Result<Option<ColumnOption>,
         characteristics: None,
         nulls_distinct,
     })))
+}
+
+fn is_auto_increment(token: &Token) -> bool {
+    let Token::Word(word) = token else { return false };
+    ["auto_increment", "autoincrement", "identity"].iter().any(|known| word.value.eq_ignore_ascii_case(known))
 }

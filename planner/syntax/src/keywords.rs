@@ -65,6 +65,7 @@ fn is_name(tokens: &[TokenWithSpan], at: usize, has_window_clause: bool) -> bool
         }
         K::CUBE | K::ROLLUP | K::TRIM | K::UNNEST | K::SORTKEY => !has_list,
         K::EXISTS => !has_list && word(-1) != K::IF && [word(-2), word(-1)] != [K::IF, K::NOT],
+        K::IGNORE if [word(-2), word(-1)] == [K::INSERT, K::OR] => false,
         K::IGNORE | K::RESPECT => word(1) != K::NULLS,
         K::REPLACE => word(-1) != K::OR,
         K::LOCAL | K::DIRECTORY => [word(-2), word(-1)] == [K::INSERT, K::INTO],

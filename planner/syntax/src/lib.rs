@@ -4,6 +4,7 @@
 //! Modules in order; each uses only those above it.
 
 pub mod walk;
+pub mod grammar;
 pub mod ignored_clauses;
 pub mod current_database;
 mod keywords;

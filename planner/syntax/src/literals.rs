@@ -14,6 +14,9 @@ use crate::walk::visit_expressions;
 /// The text with other contents in the quoted literals at these places.
 pub fn replace_literals(text: &str, contents: &[(Place, String)]) -> Result<String, SqlError> {
     let mut fixed = text.to_owned();
+    if contents.is_empty() {
+        return Ok(fixed);
+    }
     for token in tokenize(text)?.iter().rev() {
         let (start, end) = (token.span.start, token.span.end);
 

@@ -12,13 +12,14 @@ use sqlparser::ast;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::calls::procedure_call;
+use crate::calls::{PROCEDURES, function_name, procedure_call};
 use crate::current_database::{check_database, written_databases};
 use crate::dialect::Postgres;
 use crate::foreign_clauses::check_clauses;
+use crate::grammar::is_legacy;
 use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
 use crate::name::{Name, identifier, object_name};
-use crate::routines::statement::{CodeStatement, ROUTINE_WORDS};
+use crate::routines::statement::{Call, CodeStatement, ROUTINE_WORDS};
 use crate::statement::{
     CreateObject, CreateTableAs, DropObjects, Dropped, Isolation, NewObject, OnCommit, Query, SetValue, Statement,
     TransactionModes,
@@ -258,18 +259,26 @@ fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     let mut tokens = vec![TokenWithSpan { token: Token::make_keyword("SELECT"), span: first.span }];
     tokens.extend_from_slice(cursor.rest());
-    let query = parse_query(cursor.text, &tokens)?;
     // A query could go on with clauses, which a procedure would never see.
     let mut rest = Cursor::new(cursor.text, cursor.rest());
     rest.qualified()?;
     rest.expect(&Token::LParen)?;
     rest.up_to_close()?;
-    rest.expect_end()?;
-    if let Some(code) = CodeStatement::of_call(&query) {
-        return Ok(Statement::Code(code.into()));
+    if is_legacy() {
+        tokens.truncate(tokens.len() - rest.rest().len());
+    } else {
+        rest.expect_end()?;
     }
-    let call = procedure_call(&query).ok_or_else(|| syntax_error(cursor.text, cursor.rest().get(1)))?;
-    Ok(Statement::Call(call.into()))
+    let query = parse_query(cursor.text, &tokens)?;
+    let invalid = || syntax_error(cursor.text, cursor.rest().get(1));
+    let written = Call::of_query(&query).ok_or_else(invalid)?;
+    Ok(match written.name.name.as_str() {
+        "run_job" if written.arguments.len() == 1 => Statement::Code(CodeStatement::RunJob(written).into()),
+        name if PROCEDURES.contains(&name) && function_name(&written.name.to_tree()).is_some() => {
+            Statement::Call(procedure_call(&query).ok_or_else(invalid)?.into(), written.into())
+        }
+        _ => Statement::Code(CodeStatement::Call(written).into()),
+    })
 }
 
 fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -344,7 +353,7 @@ fn drop_objects(cursor: &mut Cursor, kind: Dropped) -> Result<Statement, SqlErro
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let names = names(cursor)?;
     let cascade = cursor.eat_word("cascade");
-    let _ = cascade || cursor.eat_word("restrict");
+    let _ = cascade && !is_legacy() || cursor.eat_word("restrict");
     cursor.expect_end()?;
     Ok(Statement::DropObjects(DropObjects { kind, names, if_exists, cascade }.into()))
 }
@@ -365,7 +374,7 @@ fn drop_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let names = names(cursor)?;
     let cascade = cursor.eat_word("cascade");
-    let _ = cascade || cursor.eat_word("restrict");
+    let _ = cascade && !is_legacy() || cursor.eat_word("restrict");
     cursor.expect_end()?;
     Ok(Statement::DropTable { names, if_exists, cascade })
 }

@@ -92,9 +92,15 @@ fn named_count_to_limit(tokens: &mut Vec<TokenWithSpan>, at: usize) {
     }
 }
 
-/// Puts `t.*` into parentheses before a cast or IS. In a list sqlparser would end the item at the star.
+/// Puts `t.*` into parentheses before an operator. In a list sqlparser would end the item at the star.
 fn wrap_row(tokens: &mut Vec<TokenWithSpan>, period: usize) {
-    let is_operand = is(tokens, period + 2, &Token::DoubleColon) || words(tokens, period + 2)[0] == Keyword::IS;
+    let is_operand = tokens.get(period + 2).is_some_and(|next| match next.token {
+        Token::Word(_) => {
+            matches!(keyword(next), Keyword::IS | Keyword::IN | Keyword::NOT | Keyword::BETWEEN | Keyword::LIKE)
+        }
+        Token::Eq | Token::Neq | Token::Lt | Token::LtEq | Token::Gt | Token::GtEq => true,
+        _ => matches!(next.token, Token::DoubleColon | Token::StringConcat),
+    });
     let is_name = |at: usize| matches!(tokens[at].token, Token::Word(_));
     let Some(name) = period.checked_sub(1).filter(|name| is_operand && is_name(*name)) else { return };
     let has_schema = name > 1 && is(tokens, name - 1, &Token::Period) && is_name(name - 2);

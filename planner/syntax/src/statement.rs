@@ -15,7 +15,7 @@ use sqlparser::ast;
 
 use crate::fingerprint::Fingerprint;
 use crate::name::Name;
-use crate::routines::statement::CodeStatement;
+use crate::routines::statement::{Call, CodeStatement};
 use crate::statements::alter_table::TableAction;
 use crate::statements::alter_table::TableChange;
 use crate::statements::columns::ColumnValue;
@@ -85,7 +85,8 @@ pub enum Statement {
     Role(Arc<RoleStatement>),
     Database(Arc<DatabaseStatement>),
     /// CALL of a procedure, as the query that calls it as a function.
-    Call(Arc<ast::Query>),
+    /// The call as it is written follows, since a user's procedure may have the same name.
+    Call(Arc<ast::Query>, Arc<Call>),
     /// DO, CALL of a user's procedure, and definitions of routines and triggers.
     Code(Arc<CodeStatement>),
     Begin {

@@ -7,10 +7,11 @@ use sqlparser::ast::{self, AccessExpr, ArrayElemTypeDef, DataType, Expr, TableFa
 use sqlparser::tokenizer::Span;
 
 use crate::name::{Name, identifier, object_name};
+use crate::printing::sql_text;
 use crate::tokens::offset_of;
 use crate::trees::{parse_expression, parse_query_text};
 use crate::types::element_type;
-use crate::walk::{Walk, visit_expressions};
+use crate::walk::{Walk, visit_expressions, visit_expressions_mut};
 
 /// The places of the names that select fields, as `a` does in `(c).a`. A walk takes these for the names of columns.
 pub(crate) fn field_places(tree: &impl ast::Visit) -> Vec<Span> {
@@ -54,11 +55,45 @@ pub fn rename_type(written: &mut DataType, to: &Name) {
     }
 }
 
-/// A stored query or expression in which each field `from` has the name `to`, whichever type it belongs to.
-#[must_use]
-pub fn with_field_renamed(text: &str, from: &str, to: &str) -> String {
+/// The variants of a stored query or expression in which some fields `from` have the name `to`. They may belong to
+/// several types. No variant follows one that renames more, so the first valid one renames only what it must.
+pub fn field_renamings<'a>(text: &'a str, from: &str, to: &str) -> impl Iterator<Item = String> + use<'a> {
+    /// Most fields that are tried independently, for 1,023 variants. Further ones go with the last.
+    const CHOICES_MAX: usize = 10;
     let fields = NameSearch::of_text(text).fields.into_iter().filter(|field| identifier(field) == from);
-    replaced(text, fields.map(|field| field.span).collect(), &quote_identifier(to))
+    let (places, to): (Vec<_>, _) = (fields.map(|field| field.span).collect(), quote_identifier(to));
+    (1..1_usize << places.len().min(CHOICES_MAX)).map(move |chosen| {
+        let renamed = places.iter().enumerate().filter(|(index, _)| (chosen >> (*index).min(CHOICES_MAX - 1)) & 1 == 1);
+        replaced(text, renamed.map(|(_, place)| *place).collect(), &to)
+    })
+}
+
+/// A stored expression with a further NULL in each `ROW(...)` that is cast to a row type; `None` if it has no such row.
+pub fn with_rows_widened(text: &str, row_type: &Name) -> Option<String> {
+    let (mut tree, mut is_changed) = (parse_expression(text).ok()?, false);
+    let _: ControlFlow<()> = visit_expressions_mut(&mut tree, |part| {
+        if let Expr::Cast { data_type: DataType::Custom(name, _), expr, kind: _, format: _ } = part
+            && object_name(name).is_ok_and(|name| name == *row_type)
+        {
+            is_changed |= widen_row(expr);
+        }
+        ControlFlow::Continue(())
+    });
+    is_changed.then(|| sql_text(&tree))
+}
+
+fn widen_row(row: &mut Expr) -> bool {
+    let null = Expr::value(ast::Value::Null);
+    match row {
+        Expr::Nested(inner) => return widen_row(inner),
+        Expr::Tuple(fields) => fields.push(null),
+        Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("row") => {
+            let ast::FunctionArguments::List(fields) = &mut call.args else { return false };
+            fields.args.push(ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(null)));
+        }
+        _ => return false,
+    }
+    true
 }
 
 #[derive(Default)]

@@ -34,7 +34,7 @@ impl AccessNode {
         let server = Server::parse("--to", &self.to)?.named(&format!("meridian {}", kind.name()));
         let arguments =
             given.iter().filter_map(|(name, value)| Some(format!("{name} => {}", literal(value.as_ref()?))));
-        block_on(run(&server, kind, &format!("CALL {procedure}({})", Vec::from_iter(arguments).join(", "))))
+        block_on(run(&server, kind, &format!("CALL pg_catalog.{procedure}({})", Vec::from_iter(arguments).join(", "))))
     }
 }
 

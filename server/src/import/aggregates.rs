@@ -128,9 +128,11 @@ async fn complete(lane: &Lane, aggregate: &Aggregate) -> Result<(), Error> {
         let stale = stale_times(&lane.source, aggregate).await?;
         let stale = json!(stale.ranges().map(|range| [range.start.0, range.end.0]).collect::<Vec<_>>());
         let arguments = format!("{name}, {}, '{stale}', {}", literal(&watermark.0.to_string()), aggregate.is_tracked);
-        lane.target.batch_execute(&format!("CALL restore_continuous_aggregate({arguments})")).await?;
+        lane.target.batch_execute(&format!("CALL pg_catalog.restore_continuous_aggregate({arguments})")).await?;
     } else if let Some(end) = &aggregate.refreshed_before {
-        lane.target.batch_execute(&format!("CALL refresh_continuous_aggregate({name}, NULL, {end})")).await?;
+        lane.target
+            .batch_execute(&format!("CALL pg_catalog.refresh_continuous_aggregate({name}, NULL, {end})"))
+            .await?;
     }
     lane.target.batch_execute(&Entry::Aggregate(aggregate.name.clone()).insert("")).await
 }

@@ -53,6 +53,16 @@ const STATEMENTS: &[(&str, &[&str])] = &[
     ),
     ("CREATE FUNCTION f() RETURNS int COST 5 RETURN 1", &["COST or ROWS of a routine"]),
     ("ALTER FUNCTION f PARALLEL SAFE", &["PARALLEL"]),
+    ("CREATE INDEX ON t USING nope (v nope_ops)", &["the method of an index", "an operator class"]),
+    ("CLUSTER VERBOSE t USING t_pkey", &["VERBOSE", "the index of CLUSTER"]),
+    ("REINDEX (VERBOSE) TABLE t", &["an option of REINDEX"]),
+    ("ALTER DATABASE meridian SET TABLESPACE fast", &["TABLESPACE"]),
+    ("CREATE ROLE r BYPASSRLS SYSID 1", &["REPLICATION or BYPASSRLS", "SYSID"]),
+    ("ALTER ROLE r NOREPLICATION", &[]),
+    ("REVOKE ALL ON t FROM r CASCADE", &["CASCADE"]),
+    ("CREATE SEQUENCE s CACHE 1 RESTART 5", &["RESTART of a new sequence"]),
+    ("ALTER SEQUENCE s CACHE 20", &["CACHE"]),
+    ("CREATE TABLE d (id int) WITH NO DATA", &["WITH NO DATA without a query"]),
 ];
 
 #[tokio::test]
@@ -73,4 +83,9 @@ async fn each_ignored_clause_gets_a_notice() {
         let expected: Vec<_> = clauses.iter().map(|clause| format!("{clause} has no effect")).collect();
         assert_eq!(notices.try_iter().collect::<Vec<_>>(), expected, "{statement}");
     }
+    client.prepare("COPY t FROM STDIN (FORMAT csv, FREEZE, FORCE_QUOTE *)").await.unwrap();
+    assert_eq!(
+        notices.try_iter().collect::<Vec<_>>(),
+        ["FREEZE has no effect", "FORCE_QUOTE in COPY FROM has no effect"]
+    );
 }

@@ -102,6 +102,33 @@ async fn the_tier_the_backup_and_the_points_of_3af33f2a_serve_in_both_cluster_ve
     node.assert_no_panic();
 }
 
+/// `routines.sql` beside the archive has the definitions.
+#[tokio::test]
+async fn routines_and_triggers_keep_their_grammar_until_they_are_replaced() {
+    let (_folder, node) = open(&releases().join("3af33f2a/routines.tar.zst"));
+    let sql = node.connect().await;
+    let join = "SELECT id FROM t ANTI JOIN (SELECT 1 AS id) u USING (id)";
+    // The routines must not share cached plans with a client's equal texts.
+    for _ in 0..4 {
+        assert_eq!(sql.one("TABLE answers").await, "t|2|20|2|4");
+        assert_eq!(sql.one(join).await, "1");
+        assert_eq!(sql.fail("SELECT max(coalesce(v, 0) FILTER (WHERE false)) FROM t").await.0, "42601");
+    }
+    sql.run("UPDATE t SET v = v; CALL run('INSERT OR IGNORE INTO t VALUES (3, 3)')").await;
+    for too_wide in [
+        "DELETE FROM t LIMIT 1",
+        "DELETE FROM t PARTITION (p)",
+        "DELETE FROM t TABLESAMPLE BERNOULLI (0)",
+        "TRUNCATE t PARTITION (id = 1)",
+    ] {
+        assert_eq!(sql.fail(&format!("CALL run('{too_wide}')")).await.0, "42601");
+    }
+    assert_eq!(sql.rows("SELECT v FROM t ORDER BY id").await, ["10", "21", "3"]);
+    sql.run("ALTER FUNCTION escaped STABLE").await;
+    sql.run(&format!("CREATE OR REPLACE FUNCTION unmatched() RETURNS int LANGUAGE sql AS '{join}'")).await;
+    assert_eq!(sql.one("TABLE answers").await, "t|1|21|2|4");
+}
+
 /// `orphans.md` beside the archive has the statements and crashes that left its tables unreadable.
 #[tokio::test]
 async fn tables_that_a_drop_left_unreadable_are_repaired() {

@@ -73,7 +73,7 @@ impl Binder<'_> {
         let Node::Call(call) = &value.node else { return Ok((value, None)) };
         check_clauses(written, &clauses, call)?;
         let is_window_function = call.function.kind == Kind::Window && written.over.is_some();
-        if is_window_function && (clauses.is_distinct || written.filter.is_some()) && !self.is_in_view() {
+        if is_window_function && (clauses.is_distinct || written.filter.is_some()) && !self.may_be_legacy() {
             let message = "DISTINCT and FILTER are not implemented for non-aggregate window functions";
             return Err(SqlError::unsupported(message));
         }

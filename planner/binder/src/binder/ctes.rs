@@ -34,7 +34,7 @@ impl Binder<'_> {
         }
         let mut unbound: Vec<&ast::Cte> = cte_tables.iter().collect();
         // A stored view lists its CTEs in the order in which they were bound.
-        let sees_later = *recursive && !self.is_in_view();
+        let sees_later = *recursive && !self.may_be_legacy();
         while !unbound.is_empty() {
             let written = unbound.remove(if sees_later { first_independent(&unbound) } else { 0 });
             if sees_later {

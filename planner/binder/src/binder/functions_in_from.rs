@@ -110,7 +110,11 @@ impl Binder<'_> {
         columns.extend(suffix.with_ordinality.then(|| Field::new("ordinality", Type::Int8)));
         let source = Source::Functions { calls, with_ordinality: suffix.with_ordinality };
         let index = self.add_relation(name, suffix.alias, columns, source)?;
-        self.level().items.last_mut().into_iter().for_each(|item| item.is_scalar = is_scalar);
+        if let Some(item) = self.level().items.last_mut() {
+            item.is_scalar = is_scalar;
+            item.unlisted_count =
+                item.columns.len().saturating_sub(suffix.alias.map_or(0, |alias| alias.columns.len()));
+        }
         Ok(index)
     }
 

@@ -90,7 +90,7 @@ impl Binder<'_> {
                     .filter_map(|of| super::calls::named(of).1.ok())
                     .map(|of| vec![of.clone()])
                     .collect();
-                if (items.len() < list.args.len() || has_aggregate_clause(call)) && !self.is_in_view() {
+                if (items.len() < list.args.len() || has_aggregate_clause(call)) && !self.may_be_legacy() {
                     return Err(syntax(format!("syntax error in {call}")));
                 }
                 let lists = self.lists(&items, groups)?;

@@ -47,7 +47,7 @@ impl Binder<'_> {
             return Err(syntax("cannot use DISTINCT or ORDER BY with WITHIN GROUP"));
         }
         let values: Vec<_> = list.args.iter().filter_map(|argument| named(argument).1.ok()).collect();
-        if values.len() < list.args.len() && !self.is_in_view() {
+        if values.len() < list.args.len() && !self.may_be_legacy() {
             return Err(syntax("syntax error at or near \"*\""));
         }
         if values.len() != call.within_group.len() {

@@ -1,6 +1,7 @@
 //! Clauses that released versions accept, and whose effect depends on what the names mean. A harmless one gets a
 //! notice, and any other an error. A stored definition keeps its meaning without either.
 
+use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::trees::has_aggregate_clause;
 use sqlparser::ast;
 
@@ -16,7 +17,16 @@ impl Binder<'_> {
         use Clause::{Check, Default, Generation, IndexExpression, IndexPredicate};
         let clause = self.levels.last().map(|level| level.clause);
         let is_of_table = matches!(clause, Some(Check | Default | Generation | IndexExpression | IndexPredicate));
-        self.is_in_view() || self.nesting.is_in_domain || is_of_table && !self.is_defining
+        self.may_be_legacy() || self.nesting.is_in_domain || is_of_table && !self.is_defining
+    }
+
+    /// Whether an earlier release may have stored the query at hand.
+    pub(super) fn may_be_legacy(&self) -> bool {
+        self.is_in_view() || self.is_in_legacy_routine()
+    }
+
+    pub(super) fn is_in_legacy_routine(&self) -> bool {
+        self.parameters.variables.as_ref().is_some_and(|variables| variables.scope.grammar() == SqlGrammar::Legacy)
     }
 
     pub(super) fn ignore(&self, is_present: bool, clause: &str) -> Result<()> {

@@ -66,11 +66,22 @@ pub(super) struct Item {
     pub is_scalar: bool,
     /// Whether the item is left of a RIGHT or FULL JOIN whose right side is being bound.
     pub is_forbidden: bool,
+    /// Number of the last columns, of a function, that its alias does not name.
+    pub unlisted_count: usize,
 }
 
 impl Item {
     pub(super) fn new(name: Option<String>, columns: Vec<(String, Expr)>) -> Self {
-        Self { name, schema: None, columns, shows_columns: true, relation: None, is_scalar: false, is_forbidden: false }
+        Self {
+            name,
+            schema: None,
+            columns,
+            shows_columns: true,
+            relation: None,
+            is_scalar: false,
+            is_forbidden: false,
+            unlisted_count: 0,
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use sqlparser::tokenizer::Location;
 use super::clause::Clause;
 use super::literals::{integer, null};
 use super::names::column_of;
+use super::scope::Item;
 use super::{Binder, Parameter};
 use crate::Result;
 use crate::casts::Context;
@@ -131,7 +132,13 @@ impl Binder<'_> {
             let Ok(found) = self.find_item(relation) else { return Ok(false) };
             return Ok(column_of(std::slice::from_ref(self.item(found)), column, false)?.is_some());
         }
+        // In a legacy routine, a variable hides the columns of a function that the statement does not list.
+        let lists_column =
+            |item: &Item| item.columns.iter().rev().skip(item.unlisted_count).any(|(own, _)| own == column);
         for level in self.levels.iter().rev() {
+            if self.is_in_legacy_routine() && !level.visible().iter().any(lists_column) {
+                continue;
+            }
             if column_of(level.visible(), column, true)?.is_some() {
                 return Ok(true);
             }

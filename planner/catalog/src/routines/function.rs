@@ -19,9 +19,11 @@ use meridian_planner_base::errors::external;
 use meridian_planner_binder::registry::{self, Absent, Function, Implementation, Kind, Parameter, Pattern};
 use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{self, Enums, Field, Record, record_of};
+use meridian_planner_logical::plan::Planning;
 use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::routine::Mode;
+use meridian_planner_syntax::routines::statement::Call as CallSyntax;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
@@ -97,6 +99,12 @@ impl StatementCatalog {
     pub fn called_routines(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
         let enums = self.enums();
         Ok(self.callees(name, true)?.into_iter().map(|callee| Arc::new(described(callee, &enums))).collect())
+    }
+
+    /// Whether a user's procedure takes the arguments of a CALL, and so comes before a built-in one of its name.
+    pub fn has_procedure_for(&self, call: &CallSyntax, planning: &Planning<'_>) -> bool {
+        let routines = self.called_routines(&call.name).unwrap_or_default();
+        !routines.is_empty() && planning.bind_call(call, &routines).is_ok()
     }
 
     fn host(&self) -> Result<&Arc<dyn Host>, SqlError> {

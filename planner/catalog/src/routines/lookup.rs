@@ -61,11 +61,6 @@ impl StatementCatalog {
         found
     }
 
-    /// Whether a name has a schema, and so chooses a user's routine there over a built-in one.
-    pub fn is_path_of_routine(&self, name: &Name) -> bool {
-        name.schema.is_some() && !self.routines(name).is_empty()
-    }
-
     pub fn find_routine(&self, named: &RoutineName) -> Result<Arc<Object>, SqlError> {
         let (mut found, word, mut shown) =
             (self.routines(&named.name), named.word(), format!("\"{}\"", named.name.name));
@@ -219,10 +214,12 @@ impl StatementCatalog {
 
     fn declared_by_name(&self, text: &str) -> Result<Declared, SqlError> {
         let built_in = match parse_expression(&format!("CAST(NULL AS {text})")) {
-            Ok(ast::Expr::Cast { data_type, .. }) if let Some(Modifier::Numeric { .. }) = modifier(&data_type)? => {
+            Ok(ast::Expr::Cast { data_type, kind: _, expr: _, format: _ })
+                if let Some(Modifier::Numeric { .. }) = modifier(&data_type)? =>
+            {
                 Ok(Type { sql: SqlType::Numeric(None), name: Some(data_type.to_string().to_lowercase().into()) })
             }
-            Ok(ast::Expr::Cast { data_type, .. }) => match CatalogType::of_cast(&data_type) {
+            Ok(ast::Expr::Cast { data_type, kind: _, expr: _, format: _ }) => match CatalogType::of_cast(&data_type) {
                 Some(of) => Ok(Type::named(of.name())),
                 None => sql_type(&data_type).map(Type::from),
             },

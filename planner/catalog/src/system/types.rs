@@ -78,7 +78,7 @@ pub(super) fn type_by_name(name: &str) -> Result<u32, SqlError> {
     }
     let missing = || unknown_type(name);
     let expr = parse_expression(&format!("CAST(NULL AS {name})")).map_err(|_| missing())?;
-    let sqlparser::ast::Expr::Cast { data_type, .. } = expr else { return Err(missing()) };
+    let sqlparser::ast::Expr::Cast { data_type, kind: _, expr: _, format: _ } = expr else { return Err(missing()) };
     match CatalogType::of_cast(&data_type) {
         Some(catalog_type) => Ok(catalog_type.oid()),
         None => sql_type(&data_type).map(|sql_type| sql_type.oid()).map_err(|_| missing()),

@@ -70,6 +70,7 @@ impl DdlExecutor<'_> {
             (column.missing, column.not_null) = (Some(value.clone()), new.column.not_null);
         }
         self.keep_columns(table, (None, Some(name)), catalog).await?;
+        Box::pin(self.follow_new_field(&before)).await?;
         if initial == InitialValue::Backfill {
             self.fill(&before, vec![(name.clone(), None)], cancel).await?;
         }
@@ -122,7 +123,8 @@ impl DdlExecutor<'_> {
         if table.schema.columns.is_empty() {
             return Err(SqlError::unsupported("a table without columns is not supported"));
         }
-        self.keep_columns(table, (Some(name), None), &catalog).await
+        self.keep_columns(table, (Some(name), None), &catalog).await?;
+        Box::pin(self.detach_field(name, &what, cascade, &catalog)).await
     }
 
     pub(super) async fn rename_column(
@@ -137,7 +139,8 @@ impl DdlExecutor<'_> {
         check_column_name(&table, to)?;
         self.triggers_of_column(&before, from, to)?.into_iter().try_for_each(|trigger| self.keep_altered(trigger))?;
         to.clone_into(&mut column_mut(&mut table, from)?.name);
-        self.keep_columns(table, (Some(from), Some(to)), catalog).await
+        self.keep_columns(table, (Some(from), Some(to)), catalog).await?;
+        Box::pin(self.follow_field(&before.name, (from, to), catalog)).await
     }
 
     pub(super) async fn set_not_null(

@@ -9,8 +9,9 @@ use meridian_planner_binder::tree::Query;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::stored::ExpressionScope;
+use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::printing::sql_text;
-use meridian_planner_syntax::routines::expressions::parse_code_expression;
+use meridian_planner_syntax::routines::expressions::{TRIGGER_GRAMMAR, parse_code_expression};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Object, ObjectKind, StoredRoutine, Trigger};
@@ -42,22 +43,22 @@ impl DdlExecutor<'_> {
         let catalog = self.session.current_catalog();
         let mut found = Vec::new();
         for owner in catalog.objects() {
-            let mut add = |position, scope, stored: &str| {
-                let text = parse_code_expression(stored).map(|tree| sql_text(&tree));
+            let mut add = |position, scope, stored: &str, grammar: SqlGrammar| {
+                let text = grammar.apply(|| parse_code_expression(stored)).map(|tree| sql_text(&tree));
                 found.extend(text.map(|text| CodeExpression { owner: Arc::clone(&owner), position, scope, text }));
             };
             match &owner.kind {
                 ObjectKind::Trigger(Trigger { table, condition: Some(condition), .. }) => {
                     if let Some(table) = catalog.table(*table).filter(|_| !catalog.overlay.dropped.contains(table)) {
-                        add(0, ExpressionScope::Trigger(table), condition);
+                        add(0, ExpressionScope::Trigger(table), condition, TRIGGER_GRAMMAR);
                     }
                 }
                 // The search for the word spares each DROP the parsing of most routines.
                 ObjectKind::Routine(stored) if stored.definition.contains(" DEFAULT ") => {
-                    let parameters = definition_of(&owner).into_iter().flat_map(|routine| routine.parameters);
-                    for (position, parameter) in parameters.enumerate() {
+                    let Ok(routine) = definition_of(&owner) else { continue };
+                    for (position, parameter) in routine.parameters.into_iter().enumerate() {
                         if let Some(default) = parameter.default {
-                            add(position, ExpressionScope::Parameter(parameter.type_name), &default);
+                            add(position, ExpressionScope::Parameter(parameter.type_name), &default, routine.grammar);
                         }
                     }
                 }
@@ -88,7 +89,7 @@ impl DdlExecutor<'_> {
                 if let Some(parameter) = routine.parameters.get_mut(expression.position) {
                     parameter.default = Some(text);
                 }
-                ObjectKind::Routine(StoredRoutine { definition: routine.definition(), name: routine.name.name })
+                ObjectKind::Routine(StoredRoutine { definition: routine.stored(), name: routine.name.name })
             }
         };
         self.keep_altered(Object { kind, ..Object::clone(owner) })

@@ -10,13 +10,12 @@ use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::statement::CreateTable;
 use meridian_planner_syntax::statements::alter_table::TableAction;
-use meridian_planner_syntax::type_names::{with_field_renamed, with_type_renamed};
+use meridian_planner_syntax::type_names::{field_renamings, with_type_renamed};
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
-use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
 use meridian_proto::key_hash::has_one_spelling;
-use meridian_proto::object::{Comment, Object, ObjectKind};
+use meridian_proto::object::{Comment, Object, ObjectKind, View};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_COLUMN, INVALID_TABLE_DEFINITION, TOO_MANY_COLUMNS, UNDEFINED_COLUMN};
 use tokio_util::sync::CancellationToken;
@@ -24,7 +23,9 @@ use tokio_util::sync::CancellationToken;
 use super::DdlExecutor;
 use super::create_table::defined;
 use super::definitions::height;
-use super::domains::{casts_to, texts_of, used_by, views_casting};
+use super::domains::{casts_to, used_by, views_casting};
+use super::expression_dependents::named_by;
+use super::table_texts::all_texts;
 
 /// Most fields of a value, with those of the composite types within it. Each statement resolves them all, and their
 /// number could double with each level.
@@ -99,6 +100,12 @@ impl DdlExecutor<'_> {
             _ => {}
         }
         self.keep_altered(Object { kind: ObjectKind::Composite(attributes), ..object.clone() })?;
+        if let Some(names) = renamed {
+            self.follow_field(&object.name, names, catalog).await?;
+        }
+        if let TableAction::DropColumn { name, .. } = action {
+            self.detach_field(name, &format!("an attribute of type {}", object.name), cascades, catalog).await?;
+        }
         self.follow_attributes(object, renamed, cascades, catalog, cancel).await
     }
 
@@ -111,8 +118,6 @@ impl DdlExecutor<'_> {
         before: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let follow =
-            |text: &str| renamed.map_or_else(|| text.to_owned(), |(from, to)| with_field_renamed(text, from, to));
         let bound = |of: Arc<Object>| match of.kind.clone() {
             ObjectKind::View(view) => Some((height(&self.bound_view(&view.query, before)?), of, view)),
             _ => None,
@@ -120,15 +125,18 @@ impl DdlExecutor<'_> {
         let mut views: Vec<_> = before.objects().into_iter().filter_map(bound).collect();
         // A view can only be bound once the views below it have their new texts.
         views.sort_by_key(|(height, ..)| *height);
-        for (_, of, mut view) in views {
+        for (_, of, view) in views {
             let after = self.session.describing_catalog(false).await?;
             if after.overlay.dropped_objects.contains(&of.oid) || self.bound_view(&view.query, &after).is_some() {
                 continue;
             }
-            view.query = follow(&view.query);
-            match (self.bound_view(&view.query, &after), renamed) {
-                (Some(_), _) => self.keep_altered(Object { kind: ObjectKind::View(view), ..Object::clone(&of) })?,
-                (None, Some(_)) => return Err(named_by(object, &format!("view {}", of.name))),
+            let is_valid = |text: &String| self.bound_view(text, &after).is_some();
+            let followed = renamed.and_then(|(from, to)| field_renamings(&view.query, from, to).find(is_valid));
+            match (followed, renamed) {
+                (Some(query), _) => {
+                    self.keep_altered(Object { kind: ObjectKind::View(View { query, ..view }), ..Object::clone(&of) })?
+                }
+                (None, Some(_)) => return Err(named_by(&object.name, &format!("view {}", of.name))),
                 (None, None) => {
                     self.remove_views(vec![of], &format!("an attribute of type {}", object.name), cascades, cancel)
                         .await?;
@@ -138,38 +146,11 @@ impl DdlExecutor<'_> {
         let after = self.session.describing_catalog(false).await?;
         for stored in before.tables() {
             if self.check_expressions(&stored, &after).is_err() && self.check_expressions(&stored, before).is_ok() {
-                let (mut table, _) = self.session.definition(stored.id).await?;
-                all_texts(&mut table).for_each(|text| *text = follow(text));
-                self.check_expressions(&table, &after)
-                    .map_err(|_| named_by(object, &format!("table {}", table.name)))?;
-                self.session.keep_table(table)?;
+                return Err(named_by(&object.name, &format!("table {}", stored.name)));
             }
         }
-        for expression in self.code_expressions() {
-            let is_valid = |text: &str, catalog| self.bound_code(text, &expression.scope, catalog).is_some();
-            if !is_valid(&expression.text, &after) && is_valid(&expression.text, before) {
-                let text = Some(follow(&expression.text)).filter(|text| is_valid(text, &after));
-                match text {
-                    Some(text) => self.replace_code(&expression, text)?,
-                    None if renamed.is_some() => return Err(named_by(object, &expression.owner_name())),
-                    None => {
-                        self.remove_owner(expression, &format!("an attribute of type {}", object.name), cascades)
-                            .await?
-                    }
-                }
-            }
-        }
-        for mut domain in before
-            .objects()
-            .into_iter()
-            .filter(|of| of.parts().iter().any(|part| has(part, object, before)))
-            .map(Arc::unwrap_or_clone)
-        {
-            if renamed.is_some() && change_texts(&mut domain, &follow) {
-                self.keep_altered(domain)?;
-            }
-        }
-        Ok(())
+        let what = format!("an attribute of type {}", object.name);
+        self.detach_code(&|ddl, code| ddl.has_broken_code(code, before), &what, cascades).await
     }
 
     /// Drops the attributes that have a type, or refuses. The types among `dropped` go anyway.
@@ -208,52 +189,18 @@ impl DdlExecutor<'_> {
         };
         let follow = |text: &str| with_type_renamed(text, &is_it, to);
         for mut other in catalog.objects().into_iter().map(Arc::unwrap_or_clone) {
-            if change_texts(&mut other, &follow) {
-                self.keep_altered(other)?;
+            if let ObjectKind::View(view) = &mut other.kind {
+                let query = follow(&view.query);
+                if std::mem::replace(&mut view.query, query) != view.query {
+                    self.keep_altered(other)?;
+                }
             }
         }
-        for stored in catalog.tables() {
-            if all_texts(&mut Table::clone(&stored)).any(|text| follow(text) != *text) {
-                let (mut table, _) = self.session.definition(stored.id).await?;
-                all_texts(&mut table).for_each(|text| *text = follow(text));
-                self.session.keep_table(table)?;
-            }
-        }
+        self.rewrite_expressions(&|_, text, _| Ok(follow(text))).await?;
         for expression in self.code_expressions() {
             self.replace_code(&expression, follow(&expression.text))?;
         }
         self.rename_type_in_routines(&qualified(namespace, own), to)
-    }
-}
-
-/// Changes the SQL of a view or a domain. Returns whether that differs now.
-fn change_texts(object: &mut Object, change: &dyn Fn(&str) -> String) -> bool {
-    let texts: Vec<&mut String> = match &mut object.kind {
-        ObjectKind::View(view) => vec![&mut view.query],
-        ObjectKind::Domain(domain) => {
-            domain.checks.iter_mut().flat_map(constraint_texts).chain(&mut domain.value.default).collect()
-        }
-        _ => Vec::new(),
-    };
-    let differs = |text: &mut String| std::mem::replace(text, change(text)) != *text;
-    texts.into_iter().map(differs).filter(|differs| *differs).count() > 0
-}
-
-/// The defaults, generated columns, checks and keys of a table.
-pub(crate) fn all_texts(table: &mut Table) -> impl Iterator<Item = &mut String> {
-    let defaults = table.schema.columns.iter_mut().filter_map(|column| column.default.as_mut());
-    let stored = table
-        .generated
-        .iter_mut()
-        .filter_map(|of| if let GeneratedKind::Stored(text) = &mut of.kind { Some(text) } else { None });
-    defaults.chain(stored).chain(table.constraints.iter_mut().flat_map(constraint_texts))
-}
-
-fn constraint_texts(constraint: &mut Constraint) -> Vec<&mut String> {
-    match &mut constraint.kind {
-        ConstraintKind::Check(text) => vec![text],
-        ConstraintKind::Key(key) => key.parts.iter_mut().chain(&mut key.condition).collect(),
-        ConstraintKind::Index(_) | ConstraintKind::Foreign(_) => Vec::new(),
     }
 }
 
@@ -305,21 +252,17 @@ fn check_unbuilt(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlE
     types.retain(|of| of.oid == object.oid || of.parts().iter().any(|part| has(part, object, catalog)));
     for of in &types {
         let is_builder = |table: &Arc<Table>| {
-            table.schema.columns.iter().any(has_default) || texts_of(table).any(|text| casts_to(text, of, catalog))
+            table.schema.columns.iter().any(has_default)
+                || all_texts(table).iter().any(|text| casts_to(text, of, catalog))
         };
         let table = catalog.tables().into_iter().find(is_builder).map(|table| format!("table {}", table.name));
         let view = || views_casting(of, catalog).first().map(|view| format!("view {}", view.name));
         let domain = || of.parts().iter().any(has_default).then(|| format!("domain {}", of.name));
         if let Some(user) = table.or_else(view).or_else(domain) {
-            return Err(named_by(object, &user));
+            return Err(named_by(&object.name, &user));
         }
     }
     Ok(())
-}
-
-fn named_by(object: &Object, user: &str) -> SqlError {
-    SqlError::unsupported(format!("cannot alter type \"{}\" because an expression of {user} uses it", object.name))
-        .with_hint("Drop the expression, and create it again afterwards.")
 }
 
 fn place_of(object: &Object, name: &str) -> Result<usize, SqlError> {

@@ -138,9 +138,10 @@ impl DdlExecutor<'_> {
                     ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
                         Box::pin(self.detach_attributes(object, objects, &what, cascade, cancel)).await?;
                         Box::pin(self.detach_type(object, &what, cascade, cancel)).await?;
-                        self.detach_columns(object, &what, cascade, cancel).await?;
                     }
-                    ObjectKind::Sequence(_) => Box::pin(self.detach_sequence(object, &what, cascade, cancel)).await?,
+                    ObjectKind::Sequence(_) => {
+                        Box::pin(self.detach_relation((&object.namespace, &object.name), &what, cascade, &[])).await?
+                    }
                 }
                 self.session.keep(Command::DropObject { oid: object.oid })?;
                 if let Some(table) = object.continuous().and_then(|of| catalog.table(of.materialization)) {
@@ -158,7 +159,7 @@ impl DdlExecutor<'_> {
     }
 
     /// Drops the columns of a type.
-    async fn detach_columns(
+    pub(super) async fn detach_columns(
         &mut self,
         object: &Object,
         what: &str,

@@ -14,7 +14,7 @@ use meridian_planner_syntax::statements::alter_table::TableAction;
 use meridian_planner_syntax::statements::constraints::{SpecKind, WrittenConstraint, renamed};
 use meridian_planner_syntax::type_names::types_in;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
+use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::{Domain, Object, ObjectKind};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, DUPLICATE_OBJECT, NOT_NULL_VIOLATION, UNDEFINED_OBJECT};
@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::DdlExecutor;
 use super::constraints::default_name;
 use super::create_table::defined;
+use super::table_texts::all_texts;
 
 impl DdlExecutor<'_> {
     pub(super) async fn new_domain(
@@ -97,7 +98,7 @@ impl DdlExecutor<'_> {
     fn domain_of(&self, mut table: Table, catalog: &StatementCatalog) -> Result<Domain, SqlError> {
         self.check_expressions(&table, catalog)?;
         let domains = catalog.domains();
-        for text in texts_of(&table) {
+        for text in &all_texts(&table) {
             // Routines check their variables without a plan, which could not call a routine.
             if calls_in(text).iter().any(|(_, name)| !catalog.routines(name).is_empty()) {
                 return Err(SqlError::unsupported("a domain cannot call the functions of users"));
@@ -151,7 +152,7 @@ impl DdlExecutor<'_> {
         Ok(())
     }
 
-    /// Drops the domains over a type, and the views, defaults and checks that cast to it, or refuses.
+    /// Drops the domains and columns of a type, and the definitions that cast to it, or refuses.
     pub(super) async fn detach_type(
         &mut self,
         object: &Object,
@@ -169,29 +170,8 @@ impl DdlExecutor<'_> {
         self.remove_views(views_casting(object, &catalog), what, cascade, cancel).await?;
         let casts = |text: &str| casts_to(text, object, &catalog);
         self.detach_code(&|_, expression| casts(&expression.text), what, cascade).await?;
-        let has_cast = |constraint: &&Constraint| match &constraint.kind {
-            ConstraintKind::Check(text) => casts(text),
-            ConstraintKind::Key(key) => key.parts.iter().chain(&key.condition).any(|text| casts(text)),
-            ConstraintKind::Index(_) | ConstraintKind::Foreign(_) => false,
-        };
-        for table in catalog.tables() {
-            for column in table.schema.columns.iter().filter(|column| column.user_type() != Some(object.oid)) {
-                let user = format!("column {} of table {}", column.name, table.name);
-                if matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if casts(text)) {
-                    self.cascade_to(cascade, what, &user)?;
-                    self.drop_column(table.id, &column.name, true, cancel).await?;
-                    self.session.store_columns(table.id, cancel).await?;
-                } else if column.default.as_deref().is_some_and(casts) {
-                    self.cascade_to(cascade, what, &format!("default value for {user}"))?;
-                    self.set_default(table.id, &column.name, None).await?;
-                }
-            }
-            for check in table.constraints.iter().filter(has_cast) {
-                self.cascade_to(cascade, what, &format!("constraint {} on table {}", check.name, table.name))?;
-                self.forget_constraint(table.id, &check.name).await?;
-            }
-        }
-        Ok(())
+        self.detach_columns(object, what, cascade, cancel).await?;
+        self.detach_expressions(&|_, text, _| casts(text), what, cascade).await
     }
 }
 
@@ -213,20 +193,6 @@ pub(crate) fn casts_to(text: &str, object: &Object, catalog: &StatementCatalog) 
     types_in(text)
         .iter()
         .any(|name| name.name == object.name && catalog.object(name).is_some_and(|of| of.oid == object.oid))
-}
-
-/// The defaults, checks and generated columns of a table.
-pub(crate) fn texts_of(table: &Table) -> impl Iterator<Item = &String> {
-    let defaults = table.schema.columns.iter().filter_map(|column| column.default.as_ref());
-    let checks = table
-        .constraints
-        .iter()
-        .filter_map(|of| if let ConstraintKind::Check(text) = &of.kind { Some(text) } else { None });
-    let stored = table
-        .generated
-        .iter()
-        .filter_map(|of| if let GeneratedKind::Stored(text) = &of.kind { Some(text) } else { None });
-    defaults.chain(checks).chain(stored)
 }
 
 fn place_of(domain: &Table, name: &str) -> Result<usize, SqlError> {

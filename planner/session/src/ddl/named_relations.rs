@@ -15,15 +15,12 @@ use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_planner_syntax::type_names::types_in;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::ConstraintKind;
-use meridian_proto::object::{Domain, Object, ObjectKind};
-use tokio_util::sync::CancellationToken;
+use meridian_proto::object::{Object, ObjectKind};
 
 use super::DdlExecutor;
 use super::code_expressions::CodeExpression;
-use super::composites::all_texts;
 use super::dependents::is_relation;
-use super::domains::{table_of_domain, texts_of};
+use super::table_texts::may_name;
 
 /// The schema and the name of a relation.
 type RelationPath<'a> = (&'a str, &'a str);
@@ -36,22 +33,11 @@ impl DdlExecutor<'_> {
         to: &str,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let current = self.session.current_catalog();
-        for stored in current.tables() {
-            if self.names_relation(&stored, from, catalog) {
-                let (table, _) = self.session.definition(stored.id).await?;
-                self.session.keep_table(self.redirected(&table, from, to, catalog)?)?;
-            }
-        }
-        for object in current.objects() {
-            let ObjectKind::Domain(domain) = &object.kind else { continue };
-            let table = table_of_domain(&object, domain, catalog)?;
-            if self.names_relation(&table, from, catalog) {
-                let mut table = self.redirected(&table, from, to, catalog)?;
-                let domain = Domain { value: table.schema.columns.remove(0), checks: table.constraints };
-                self.keep_altered(Object { kind: ObjectKind::Domain(Box::new(domain)), ..Object::clone(&object) })?;
-            }
-        }
+        let follow = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
+            let places = ddl.places_of(from, text, table, catalog).into_iter();
+            replace_literals(text, &places.map(|place| (place, to.to_owned())).collect::<Vec<_>>())
+        };
+        self.rewrite_expressions(&follow).await?;
         for expression in self.code_expressions() {
             let literals: Vec<_> = self
                 .places_in_code(from, &expression, catalog)
@@ -72,28 +58,12 @@ impl DdlExecutor<'_> {
         dropped: &[Arc<Table>],
     ) -> Result<(), SqlError> {
         let catalog = self.session.current_catalog();
-        for table in catalog.tables() {
-            if dropped.iter().any(|other| other.id == table.id) {
-                continue;
-            }
-            for constraint in &table.constraints {
-                if let ConstraintKind::Check(text) = &constraint.kind
-                    && !self.places_of(relation, text, &table, &catalog).is_empty()
-                {
-                    self.cascade_to(cascade, what, &format!("constraint {} on table {}", constraint.name, table.name))?;
-                    self.forget_constraint(table.id, &constraint.name).await?;
-                }
-            }
-            for column in &table.schema.columns {
-                if let Some(text) = &column.default
-                    && !self.places_of(relation, text, &table, &catalog).is_empty()
-                {
-                    let user = format!("default value for column {} of table {}", column.name, table.name);
-                    self.cascade_to(cascade, what, &user)?;
-                    self.set_default(table.id, &column.name, None).await?;
-                }
-            }
-        }
+        let names_it = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
+            dropped.iter().all(|other| other.id != table.id)
+                && may_name(text, relation.1)
+                && (has_row_type(text, relation) || !ddl.places_of(relation, text, table, &catalog).is_empty())
+        };
+        self.detach_expressions(&names_it, what, cascade).await?;
         let uses = |ddl: &DdlExecutor<'_>, code: &CodeExpression| {
             has_row_type(&code.text, relation) || !ddl.places_in_code(relation, code, &catalog).is_empty()
         };
@@ -102,31 +72,6 @@ impl DdlExecutor<'_> {
         views.retain(|view| self.is_named_by_view(relation, view, &catalog));
         let cancel = self.session.code.cancel();
         self.remove_views(views, what, cascade, &cancel).await
-    }
-
-    /// Like [`Self::detach_relation`], and also for the domains that use a sequence.
-    pub(super) async fn detach_sequence(
-        &mut self,
-        sequence: &Object,
-        what: &str,
-        cascade: bool,
-        cancel: &CancellationToken,
-    ) -> Result<(), SqlError> {
-        self.detach_relation((&sequence.namespace, &sequence.name), what, cascade, &[]).await?;
-        let catalog = self.session.current_catalog();
-        for object in catalog.objects() {
-            if let ObjectKind::Domain(domain) = &object.kind
-                && self.names_relation(
-                    &table_of_domain(&object, domain, &catalog)?,
-                    (&sequence.namespace, &sequence.name),
-                    &catalog,
-                )
-            {
-                self.cascade_to(cascade, what, &format!("type {}", object.name))?;
-                self.remove_objects(&[object], true, cancel).await?;
-            }
-        }
-        Ok(())
     }
 
     /// False for a view that is being dropped.
@@ -152,25 +97,6 @@ impl DdlExecutor<'_> {
         let mut places = literal_places(self.bound_code(&code.text, &code.scope, catalog).as_ref(), relation);
         places.retain(|place| parse_expression(&code.text).is_ok_and(|tree| !is_cast_to_text(&tree, *place)));
         places
-    }
-
-    fn redirected(
-        &self,
-        table: &Table,
-        from: RelationPath<'_>,
-        to: &str,
-        catalog: &StatementCatalog,
-    ) -> Result<Table, SqlError> {
-        let mut redirected = table.clone();
-        for text in all_texts(&mut redirected) {
-            let places = self.places_of(from, text, table, catalog).into_iter();
-            *text = replace_literals(text, &places.map(|place| (place, to.to_owned())).collect::<Vec<_>>())?;
-        }
-        Ok(redirected)
-    }
-
-    fn names_relation(&self, table: &Table, relation: RelationPath<'_>, catalog: &StatementCatalog) -> bool {
-        texts_of(table).any(|text| !self.places_of(relation, text, table, catalog).is_empty())
     }
 
     fn places_of(
@@ -210,10 +136,4 @@ fn literal_places(query: Option<&Query>, (namespace, relation): RelationPath<'_>
 /// A stored row type has its schema, unlike a built-in type such as `name`.
 fn has_row_type(text: &str, (namespace, relation): RelationPath<'_>) -> bool {
     types_in(text).iter().any(|name| name.schema.is_some() && is_relation(name, namespace, relation))
-}
-
-/// Spares a DROP or a rename the binding of most definitions in the catalog.
-fn may_name(text: &str, relation: &str) -> bool {
-    let words = relation.to_lowercase();
-    words.split(['\'', '"', '\\']).all(|word| text.to_lowercase().contains(word))
 }

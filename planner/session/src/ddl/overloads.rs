@@ -17,7 +17,6 @@ use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, View};
 
 use super::DdlExecutor;
-use super::composites::all_texts;
 use super::definitions::{height, within_view};
 
 impl DdlExecutor<'_> {
@@ -40,27 +39,16 @@ impl DdlExecutor<'_> {
                 self.replace_code(code, meant)?;
             }
         }
-        for stored in before.tables() {
-            if !all_texts(&mut Table::clone(&stored)).any(|text| calls(text)) {
-                continue;
+        let keep = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
+            let typed = |text: &str, catalog| ddl.bound_value(text, table, catalog).as_ref().map(print_value);
+            match calls(text).then(|| typed(text, before)).flatten() {
+                Some(meant) if typed(text, &after).as_ref() != Some(&meant) => typed(&meant, &after)
+                    .filter(|found| *found == meant)
+                    .ok_or_else(|| would_change(name, &format!("table {}", table.name))),
+                _ => Ok(text.to_owned()),
             }
-            let ((mut table, after), mut is_changed) = (self.session.definition(stored.id).await?, false);
-            let typed = |text: &str, catalog| self.bound_value(text, &stored, catalog).as_ref().map(print_value);
-            for text in all_texts(&mut table).filter(|text| calls(text)) {
-                let Some(meant) = typed(text, before) else { continue };
-                if typed(text, &after).as_ref() == Some(&meant) {
-                    continue;
-                }
-                if typed(&meant, &after).as_ref() != Some(&meant) {
-                    return Err(would_change(name, &format!("table {}", stored.name)));
-                }
-                (*text, is_changed) = (meant, true);
-            }
-            if is_changed {
-                self.session.keep_table(table)?;
-            }
-        }
-        Ok(())
+        };
+        self.rewrite_expressions(&keep).await
     }
 
     fn keep_calls_of_views(

@@ -15,14 +15,12 @@ use meridian_planner_syntax::routines::expressions::{with_calls_renamed, with_co
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
-use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::object::StoredRoutine;
 use meridian_proto::object::{Object, ObjectKind};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use super::code_expressions::CodeExpression;
-use super::composites::all_texts;
 use super::overloads::would_change;
 
 impl DdlExecutor<'_> {
@@ -51,39 +49,31 @@ impl DdlExecutor<'_> {
             |of| matches!(&of.kind, ObjectKind::View(view) if is_called(self.bound_view(&view.query, &catalog))),
         );
         self.remove_views(views, what, cascade, cancel).await?;
-        for table in catalog.tables() {
-            let mut callers: Vec<String> = all_texts(&mut Table::clone(&table)).map(|text| text.clone()).collect();
-            callers.retain(|text| calls(text, &name) && is_called(self.bound_value(text, &table, &catalog)));
-            for column in &table.schema.columns {
-                let user = format!("column {} of table {}", column.name, table.name);
-                if matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if callers.contains(text)) {
-                    self.cascade_to(cascade, what, &user)?;
-                    self.drop_column(table.id, &column.name, true, cancel).await?;
-                    self.session.store_columns(table.id, cancel).await?;
-                } else if column.default.as_ref().is_some_and(|text| callers.contains(text)) {
-                    self.cascade_to(cascade, what, &format!("default value for {user}"))?;
-                    self.set_default(table.id, &column.name, None).await?;
-                }
-            }
-            for constraint in &table.constraints {
-                let is_caller = match &constraint.kind {
-                    ConstraintKind::Check(text) => callers.contains(text),
-                    ConstraintKind::Key(key) => key.parts.iter().chain(&key.condition).any(|of| callers.contains(of)),
-                    ConstraintKind::Index(text) => is_alone && calls(text, &name),
-                    ConstraintKind::Foreign(_) => false,
-                };
-                if is_caller {
-                    self.cascade_to(cascade, what, &format!("constraint {} on table {}", constraint.name, table.name))?;
-                    self.forget_constraint(table.id, &constraint.name).await?;
-                }
-            }
-        }
-        Ok(())
+        let calls_it = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
+            calls(text, &name) && is_called(ddl.bound_value(text, table, &catalog))
+        };
+        self.detach_expressions(&calls_it, what, cascade).await
     }
 
-    /// Makes conditions and defaults call a routine by its new name. `before` has it under the old one.
-    pub(crate) fn follow_routine(&mut self, oid: u32, to: &Name, before: &StatementCatalog) -> Result<(), SqlError> {
+    /// Makes stored expressions call a routine by its new name. `before` has it under the old one.
+    pub(crate) async fn follow_routine(
+        &mut self,
+        oid: u32,
+        (from, to): (&Name, &Name),
+        before: &StatementCatalog,
+    ) -> Result<(), SqlError> {
         let after = self.session.current_catalog();
+        let follow = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
+            if !calls(text, from) {
+                return Ok(text.to_owned());
+            }
+            let lost = || would_change(&to.name, &format!("table {}", table.name));
+            let places = call_places(Some(ddl.bound_value(text, table, before).ok_or_else(lost)?), oid);
+            let renamed = with_calls_renamed(text, &places.iter().flatten().copied().collect::<Vec<_>>(), to)?;
+            let is_same = call_places(ddl.bound_value(&renamed, table, &after), oid).len() == places.len();
+            is_same.then_some(renamed).ok_or_else(lost)
+        };
+        self.rewrite_expressions(&follow).await?;
         for code in self.code_expressions() {
             let places: Vec<_> =
                 call_places(self.bound_code(&code.text, &code.scope, before), oid).into_iter().flatten().collect();
@@ -112,7 +102,7 @@ impl DdlExecutor<'_> {
                     name.replace_range(..from.len(), to);
                 }
             }
-            let kind = ObjectKind::Routine(StoredRoutine { definition: routine.definition(), ..stored.clone() });
+            let kind = ObjectKind::Routine(StoredRoutine { definition: routine.stored(), ..stored.clone() });
             self.session.keep(Command::AlterObject(Object {
                 name: routine.signature(),
                 kind,
@@ -158,11 +148,10 @@ impl DdlExecutor<'_> {
     }
 }
 
-/// Whether a stored text or a job would lose the routine if it got another name.
+/// Whether a view or a job would lose the routine if it got another name.
 pub(crate) fn is_called_by_name(catalog: &StatementCatalog, name: &Name) -> bool {
-    let in_table = |table: Arc<Table>| all_texts(&mut Arc::unwrap_or_clone(table)).any(|text| calls(text, name));
     let in_job = catalog.view.jobs().any(|job| Name::parse(&job.procedure).is_ok_and(|called| called == *name));
-    in_job || !views_calling(catalog, name).is_empty() || catalog.tables().into_iter().any(in_table)
+    in_job || !views_calling(catalog, name).is_empty()
 }
 
 fn views_calling(catalog: &StatementCatalog, name: &Name) -> Vec<Arc<Object>> {

@@ -148,14 +148,20 @@ impl Session {
                 return Err(exists(&routine));
             }
             if is_called_by_name(catalog, &before) {
-                return Err(SqlError::unsupported(
-                    "cannot rename or move a routine that a view, a table or a job calls",
-                ));
+                return Err(SqlError::unsupported("cannot rename or move a routine that a view or a job calls"));
             }
         }
         self.keep(Command::AlterObject(object))?;
+        // A routine that only moves keeps its name, under which its old calls no longer find it.
+        let is_moved = routine.name.schema != before.schema;
+        if is_moved {
+            self.ddl().follow_routine(old.oid, (&before, &routine.name), catalog).await?;
+        }
         self.ddl().keep_calls(&routine.name.name, catalog).await?;
-        if routine.name == before { Ok(()) } else { self.ddl().follow_routine(old.oid, &routine.name, catalog) }
+        if routine.name.name != before.name {
+            self.ddl().follow_routine(old.oid, (&before, &routine.name), catalog).await?;
+        }
+        Ok(())
     }
 
     /// Gives the defaults of parameters the functions, types and times that they mean in this session.
@@ -176,7 +182,7 @@ impl Session {
     fn stored_routine(&self, routine: &Routine) -> Result<Object, SqlError> {
         let mut settings = self.settings().clone();
         routine.settings.iter().try_for_each(|(name, value)| settings.set(name, value, true).map(drop))?;
-        let (Name { schema, name }, definition) = (routine.name.clone(), routine.definition());
+        let (Name { schema, name }, definition) = (routine.name.clone(), routine.stored());
         // A text that cannot be read back could not even be dropped.
         Routine::parse(&definition)?;
         let kind = ObjectKind::Routine(StoredRoutine { name, definition });

@@ -23,6 +23,9 @@ use meridian_planner_plpgsql::executor::{
     StatementExecutor, VariableValues,
 };
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
+use meridian_planner_syntax::current_database::within_database;
+use meridian_planner_syntax::grammar::SqlGrammar;
+use meridian_planner_syntax::parse::parse;
 use meridian_planner_syntax::routines::statement::Call;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::sqlstate::{
@@ -98,8 +101,12 @@ impl StatementExecutor for RoutineExecutor<'_> {
         self.session.notices.lock().unwrap_or_else(PoisonError::into_inner).raise(notice, &self.session.memory_pool())
     }
 
-    fn parse(&self, text: &str) -> Result<Vec<Statement>, SqlError> {
-        self.session.parse(text)
+    fn parse(&self, text: &str, grammar: SqlGrammar) -> Result<Vec<Statement>, SqlError> {
+        match grammar {
+            SqlGrammar::Current => self.session.parse(text),
+            // The session would skip a text that has a cached plan, and later read it by the current grammar.
+            SqlGrammar::Legacy => grammar.apply(|| within_database(&self.session.database, || parse(text))),
+        }
     }
 
     fn execute<'a>(&'a mut self, nested: NestedStatement<'a>) -> SqlFuture<'a, Outcome> {
@@ -113,9 +120,10 @@ impl StatementExecutor for RoutineExecutor<'_> {
                     .await
                     .map(|fetched| until_canceled(fetched, cancel.clone())),
                 Statement::CloseCursor { name } => self.session.cursors.close(name.as_deref()),
-                Statement::Call(call)
+                Statement::Call(call, written)
                     if self.session.code.is_nested()
-                        && called_procedure(call, &[REFRESH, REFRESH_POLICY]).is_some() =>
+                        && called_procedure(call, &[REFRESH, REFRESH_POLICY]).is_some()
+                        && !interpreter(self.session).has_procedure_for(written, nested.variables) =>
                 {
                     Box::pin(self.run_refresh(nested)).await
                 }
@@ -293,10 +301,7 @@ impl<'s> RoutineExecutor<'s> {
             self.restore_settings(former);
             return Err(error);
         }
-        // A routine inherits what it does not set, so its compiled code serves only the same callers.
-        let scope = &mut self.session.code.level.scope;
-        *scope = scope.iter().copied().filter(|oid| *oid != callee.oid).chain([callee.oid]).collect();
-        self.session.code.level.is_in_definer |= callee.routine.is_definer;
+        self.session.code.level.enter_scope(callee.oid, callee.routine.is_definer);
         Ok(EnteredBlock::Routine(former))
     }
 

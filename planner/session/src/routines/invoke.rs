@@ -40,9 +40,7 @@ impl RoutineExecutor<'_> {
                 CodeStatement::Define { tag, change } => {
                     Box::pin(self.session.define(tag, change)).await.map(|()| done(tag))
                 }
-                CodeStatement::RunJob(call)
-                    if !self.session.describing_catalog(true).await?.is_path_of_routine(&call.name) =>
-                {
+                CodeStatement::RunJob(call) if !self.has_procedure_for(call, parameters).await? => {
                     self.run_job(call, parameters).await.map(|()| done("CALL"))
                 }
                 CodeStatement::Do(program) => {
@@ -53,16 +51,30 @@ impl RoutineExecutor<'_> {
                     let result = interpreter(self.session).run_anonymous(program).await;
                     self.session.resume(suspended, result.map(|()| done("DO"))).await
                 }
-                CodeStatement::Call(call) | CodeStatement::RunJob(call) => {
-                    let (callee, outputs) = self.call_procedure(call, parameters).await?;
-                    let Some(columns) = output_columns(&callee) else { return Ok(done("CALL")) };
-                    let schema = Arc::new(schema_of(&columns));
-                    let values = outputs.into_iter().map(|output| output.value.values).collect();
-                    let row = RecordBatch::try_new(Arc::clone(&schema), values)?;
-                    Ok(Outcome::Rows { columns, schema, rows: ready(row), tag: "CALL" })
-                }
+                CodeStatement::Call(call) | CodeStatement::RunJob(call) => self.run_call(call, parameters).await,
             }
         })
+    }
+
+    /// CALL of a user's procedure.
+    pub(crate) fn run_call<'a>(&'a mut self, call: &'a Call, parameters: &'a [ScalarValue]) -> SqlFuture<'a, Outcome> {
+        Box::pin(async move {
+            let (callee, outputs) = self.call_procedure(call, parameters).await?;
+            let Some(columns) = output_columns(&callee) else { return Ok(done("CALL")) };
+            let schema = Arc::new(schema_of(&columns));
+            let values = outputs.into_iter().map(|output| output.value.values).collect();
+            let row = RecordBatch::try_new(Arc::clone(&schema), values)?;
+            Ok(Outcome::Rows { columns, schema, rows: ready(row), tag: "CALL" })
+        })
+    }
+
+    pub(crate) async fn has_procedure_for(
+        &mut self,
+        call: &Call,
+        parameters: &[ScalarValue],
+    ) -> Result<bool, SqlError> {
+        let catalog = self.session.describing_catalog(true).await?;
+        Ok(catalog.has_procedure_for(call, &self.session.planning(&catalog).with_parameters(parameters)))
     }
 
     /// Whether a procedure that is called now may end transactions. The caller's must have nothing to lose.
@@ -171,7 +183,9 @@ pub(crate) fn describe_code(
 ) -> Result<Described, SqlError> {
     let planning = session.planning(catalog).with_types(known);
     let columns = match code {
-        CodeStatement::RunJob(call) if !catalog.is_path_of_routine(&call.name) => {
+        CodeStatement::RunJob(call)
+            if !catalog.has_procedure_for(call, &session.planning(catalog).with_types(known)) =>
+        {
             planning.bind_call(call, registry::procedures(&call.name.name)).map(|_| None)?
         }
         CodeStatement::Call(call) | CodeStatement::RunJob(call) => {

@@ -47,7 +47,8 @@ pub(super) struct Level {
     pub trigger_depth: i32,
     /// Whether COMMIT and ROLLBACK are allowed.
     pub may_commit: bool,
-    /// OIDs of the running routines that have a role or settings of their own, the innermost last.
+    /// OIDs of the running routines that have a role or settings of their own, and of the tables whose
+    /// owners run actions of foreign keys, the innermost last.
     pub scope: Arc<[u32]>,
     pub is_in_definer: bool,
     /// Rows that enclosing statements have read and are about to replace; `None` for any row of the table.
@@ -101,6 +102,14 @@ pub(super) struct Suspended {
     named: NamedTables,
     pinned: Option<StatementSnapshot>,
     watched: Watched,
+}
+
+impl Level {
+    /// Code inherits the role and settings that it does not set, so its compiled form serves only the same callers.
+    pub fn enter_scope(&mut self, oid: u32, is_definer: bool) {
+        self.scope = self.scope.iter().copied().filter(|outer| *outer != oid).chain([oid]).collect();
+        self.is_in_definer |= is_definer;
+    }
 }
 
 impl RoutineCaches {

@@ -5,14 +5,17 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StringArray, new_null_array};
 use datafusion::common::utils::SingleRowListArrayBuilder;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::routines::callee::{Callee, Declared};
 use meridian_planner_catalog::routines::datum::{Datum, Fields, Type};
 use meridian_planner_plpgsql::call::joined;
 use meridian_planner_plpgsql::frame::{CallFrame, FrameVariable, RecordValue, VariableValue};
+use meridian_planner_syntax::routines::expressions::TRIGGER_GRAMMAR;
 use meridian_planner_syntax::routines::program::Sql;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
+use meridian_proto::sqlstate::UNDEFINED_OBJECT;
 
 use super::executor::interpreter;
 use crate::dml::routine_host::{TriggerCall, TriggerRows};
@@ -33,11 +36,20 @@ impl Session {
         let decides = rows.is_some() && triggers.iter().all(|trigger| trigger.is_before);
         let armed = |trigger: &Trigger| {
             let callee = catalog.callee_by_oid(trigger.function)?;
-            let condition = trigger.condition.as_deref().map(Sql::expression);
+            let condition = TRIGGER_GRAMMAR.apply(|| trigger.condition.as_deref().map(Sql::expression));
             Ok(Armed { callee, condition, variables: variables_of(trigger, table, event, &fields) })
         };
         let triggers = triggers.iter().map(armed).collect::<Result<Vec<_>, SqlError>>()?;
+        // The action of a foreign key runs as the owner of its table, on which the caller needs no privilege.
+        let no_owner = || SqlError::new(UNDEFINED_OBJECT, "the owner of the table does not exist");
+        let owner = is_within_action
+            .then(|| role_name(&catalog.view, catalog.view.access(table.id.0).owner).ok_or_else(no_owner))
+            .transpose()?;
         let suspended = self.suspend(false)?;
+        let caller = owner.map(|owner| {
+            self.code.level.enter_scope(table.id.0, true);
+            self.switch_role(owner)
+        });
         self.code.level.node = None;
         self.code.level.pending.extend(pending);
         self.code.level.trigger_depth += i32::from(is_within_action);
@@ -52,7 +64,11 @@ impl Session {
             Ok(results)
         };
         let fired = fired.await;
-        let results = self.resume(suspended, fired).await?;
+        let results = self.resume(suspended, fired).await;
+        if let Some(caller) = caller {
+            self.switch_role(caller);
+        }
+        let results = results?;
         let kept = BooleanArray::from(results.iter().map(Option::is_some).collect::<Vec<_>>());
         if !decides || event == TriggerEvent::Delete {
             return Ok((kept, Vec::new()));

@@ -109,7 +109,7 @@ impl Session {
             Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => RetryPolicy::InTransaction,
             Statement::CreateHypertable(call) if call.migrate_data => RetryPolicy::InTransaction,
             Statement::Begin { .. }
-            | Statement::Call(_)
+            | Statement::Call(..)
             | Statement::CloseCursor { .. }
             | Statement::Code(_)
             | Statement::Commit { .. }

@@ -7,7 +7,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::TokenWithSpan;
 
 use super::expressions::type_name;
-use super::rejection::{ClauseCheck, reject};
+use super::rejection::{ClauseCheck, reject, reject_unless_legacy};
 use crate::ignored_clauses::ignore;
 use crate::keywords::keyword;
 
@@ -21,7 +21,7 @@ pub(super) fn statement(statement: &ast::Statement, tokens: &[TokenWithSpan]) ->
             create_index(index);
             let has_modifier = modifiers(Keyword::INDEX).any(|word| word != Keyword::UNIQUE);
             ignore(&[(has_modifier, "a modifier of CREATE INDEX")]);
-            reject(&[(has_modifier && index.unique, "this modifier of CREATE UNIQUE INDEX")])
+            reject_unless_legacy(&[(has_modifier && index.unique, "this modifier of CREATE UNIQUE INDEX")])
         }
 
         ast::Statement::CreateSchema {
@@ -39,7 +39,7 @@ pub(super) fn statement(statement: &ast::Statement, tokens: &[TokenWithSpan]) ->
                 (with.is_some() || options.is_some(), "an option of a schema"),
             ]);
             let has_modifier = modifiers(Keyword::SCHEMA).any(|word| !matches!(word, Keyword::OR | Keyword::REPLACE));
-            reject(&[
+            reject_unless_legacy(&[
                 (has_modifier, "a modifier of CREATE SCHEMA"),
                 (default_collate_spec.is_some(), "DEFAULT COLLATE"),
                 (clone.is_some(), "CLONE"),
@@ -137,7 +137,7 @@ fn create_table(table: &ast::CreateTable) -> ClauseCheck {
         (order_by.is_some() || sortkey.is_some(), "a sort key of a table"),
         (clustered_by.is_some() || diststyle.is_some() || distkey.is_some(), "a distribution of a table"),
     ]);
-    reject(&[
+    reject_unless_legacy(&[
         (adds_columns, "PARTITIONED BY with new columns"),
         (hive_formats.as_ref().is_some_and(|format| format.location.is_some()), "a location of a table"),
         (on_cluster.is_some(), "ON CLUSTER"),
@@ -170,11 +170,8 @@ fn alter_table(alter: &ast::AlterTable) -> ClauseCheck {
             _ => {}
         }
     }
-    reject(&[
-        (location.is_some(), "LOCATION"),
-        (on_cluster.is_some(), "ON CLUSTER"),
-        (table_type.is_some(), "this form of ALTER TABLE"),
-    ])
+    reject_unless_legacy(&[(location.is_some(), "LOCATION"), (on_cluster.is_some(), "ON CLUSTER")])?;
+    reject(&[(table_type.is_some(), "this form of ALTER TABLE")])
 }
 
 fn create_index(index: &ast::CreateIndex) {
@@ -197,6 +194,12 @@ fn create_index(index: &ast::CreateIndex) {
     } = index;
     if *unique {
         key_index(columns, include, using.as_ref().is_some_and(|method| *method != ast::IndexType::BTree));
+    } else {
+        // The catalog shows the method and the classes, but all indexes have one structure.
+        ignore(&[
+            (using.as_ref().is_some_and(|method| *method != ast::IndexType::BTree), "the method of an index"),
+            (columns.iter().any(|part| part.operator_class.is_some()), "an operator class"),
+        ]);
     }
     let has_operator = |part: &ast::IndexColumn| matches!(part.column.options.sort, Some(ast::OrderBySort::Using(_)));
     ignore(&[
@@ -235,7 +238,7 @@ fn column(column: &ast::ColumnDef) -> ClauseCheck {
             ast::ColumnOption::ForeignKey(key) => foreign_key(key)?,
             ast::ColumnOption::Check(condition) => check(condition)?,
             ast::ColumnOption::Default(value) => {
-                reject(&[(*default.get_or_insert(value) != value, "a second DEFAULT")])?
+                reject_unless_legacy(&[(*default.get_or_insert(value) != value, "a second DEFAULT")])?
             }
             ast::ColumnOption::Generated {
                 generated_as: _,
@@ -243,7 +246,7 @@ fn column(column: &ast::ColumnDef) -> ClauseCheck {
                 generation_expr: _,
                 generation_expr_mode: _,
                 generated_keyword: _,
-            } => reject(&[(*generation.get_or_insert(option) != option, "a second GENERATED")])?,
+            } => reject_unless_legacy(&[(*generation.get_or_insert(option) != option, "a second GENERATED")])?,
             _ => {}
         }
     }
@@ -302,10 +305,10 @@ fn foreign_key(key: &ast::ForeignKeyConstraint) -> ClauseCheck {
 /// No table inherits a check.
 fn check(check: &ast::CheckConstraint) -> ClauseCheck {
     let ast::CheckConstraint { name: _, expr: _, no_inherit: _, enforced } = check;
-    reject(&[(*enforced == Some(false), "NOT ENFORCED")])
+    reject_unless_legacy(&[(*enforced == Some(false), "NOT ENFORCED")])
 }
 
 fn enforcement(characteristics: &ast::ConstraintCharacteristics) -> ClauseCheck {
     let ast::ConstraintCharacteristics { deferrable: _, initially: _, enforced } = characteristics;
-    reject(&[(*enforced == Some(false), "NOT ENFORCED")])
+    reject_unless_legacy(&[(*enforced == Some(false), "NOT ENFORCED")])
 }

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use sqlparser::ast;
 
 use super::queries::{joins, select_item};
-use super::rejection::{ClauseCheck, reject};
+use super::rejection::{ClauseCheck, reject, reject_unless_legacy};
 use crate::ignored_clauses::ignore;
 
 pub(super) fn insert(insert: &ast::Insert) -> ClauseCheck {
@@ -48,12 +48,14 @@ pub(super) fn insert(insert: &ast::Insert) -> ClauseCheck {
         || !multi_table_when_clauses.is_empty()
         || multi_table_else_clause.is_some();
     returning.iter().flatten().try_for_each(select_item)?;
-    reject(&[
+    reject_unless_legacy(&[
         (!aborts || *skips_conflicts || *replace_into, "a conflict clause other than ON CONFLICT"),
         (*overwrite, "INSERT OVERWRITE"),
-        (!assignments.is_empty(), "INSERT ... SET"),
         (partitioned.is_some() || !after_columns.is_empty(), "PARTITION in INSERT"),
         (output.is_some(), "OUTPUT"),
+    ])?;
+    reject(&[
+        (!assignments.is_empty(), "INSERT ... SET"),
         (priority.is_some(), "a priority of INSERT"),
         (insert_alias.is_some(), "an alias of the inserted rows"),
         (settings.is_some(), "SETTINGS"),
@@ -81,8 +83,8 @@ pub(super) fn update(update: &ast::Update) -> ClauseCheck {
         from.iter().for_each(joins);
     }
     returning.iter().flatten().try_for_each(select_item)?;
+    reject_unless_legacy(&[(output.is_some(), "OUTPUT")])?;
     reject(&[
-        (output.is_some(), "OUTPUT"),
         (or.is_some(), "a conflict clause in UPDATE"),
         (!order_by.is_empty() || limit.is_some(), "ORDER BY or LIMIT in UPDATE"),
     ])
@@ -105,9 +107,9 @@ pub(super) fn delete(delete: &ast::Delete) -> ClauseCheck {
     using.iter().flatten().for_each(joins);
     from.iter().try_for_each(|table| target(&table.relation))?;
     returning.iter().flatten().try_for_each(select_item)?;
+    reject_unless_legacy(&[(output.is_some(), "OUTPUT")])?;
     reject(&[
         (!tables.is_empty(), "a table between DELETE and FROM"),
-        (output.is_some(), "OUTPUT"),
         (!order_by.is_empty() || limit.is_some(), "ORDER BY or LIMIT in DELETE"),
     ])
 }
@@ -123,7 +125,9 @@ pub(super) fn truncate(truncate: &ast::Truncate) -> ClauseCheck {
     let ast::Truncate { table_names: _, partitions, table: _, if_exists, identity: _, cascade: _, on_cluster } =
         truncate;
     ignore(&[(*if_exists, "IF EXISTS in TRUNCATE")]);
-    reject(&[(partitions.is_some(), "PARTITION in TRUNCATE"), (on_cluster.is_some(), "ON CLUSTER")])
+    reject_unless_legacy(&[(on_cluster.is_some(), "ON CLUSTER")])?;
+    // Ignoring a choice of rows would remove all others too, so no routine may go on with it.
+    reject(&[(partitions.is_some(), "PARTITION in TRUNCATE")])
 }
 
 /// Rejects the clauses that only a table in FROM may have. The walk checks the target as such a table, too.
@@ -143,8 +147,9 @@ fn target(factor: &ast::TableFactor) -> ClauseCheck {
     else {
         return ControlFlow::Continue(());
     };
-    reject(&[
-        (sample.is_some(), "TABLESAMPLE after the target table"),
-        (alias.as_ref().is_some_and(|alias| !alias.columns.is_empty()), "a list after the alias of the target table"),
-    ])
+    reject_unless_legacy(&[(
+        alias.as_ref().is_some_and(|alias| !alias.columns.is_empty()),
+        "a list after the alias of the target table",
+    )])?;
+    reject(&[(sample.is_some(), "TABLESAMPLE after the target table")])
 }

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use sqlparser::ast::{self, DataType, Expr};
 
-use super::rejection::{ClauseCheck, reject};
+use super::rejection::{ClauseCheck, reject, reject_unless_legacy};
 use crate::ignored_clauses::ignore;
 use crate::types::{element_type, has_foreign_schema};
 
@@ -17,14 +17,14 @@ pub(super) fn expression(expr: &Expr) -> ClauseCheck {
             let is_default =
                 matches!(escape, Some(Expr::Value(letter)) if letter.clone().into_string().as_deref() == Some("\\"));
             ignore(&[(is_default, "ESCAPE with ANY or ALL")]);
-            reject(&[(escape.is_some() && !is_default, "ESCAPE with ANY or ALL")])
+            reject_unless_legacy(&[(escape.is_some() && !is_default, "ESCAPE with ANY or ALL")])
         }
         Expr::Collate { expr: _, collation } => {
             ignore(&[(has_foreign_schema(collation), "the schema of a collation")]);
             ControlFlow::Continue(())
         }
         Expr::SimilarTo { negated: _, expr: _, pattern, escape_char: _ } => {
-            reject(&[(is_quantified(pattern), "SIMILAR TO with SOME or ALL")])
+            reject_unless_legacy(&[(is_quantified(pattern), "SIMILAR TO with SOME or ALL")])
         }
         Expr::Cast { kind: _, expr: _, data_type, format: _ }
         | Expr::TypedString(ast::TypedString { data_type, value: _, uses_odbc_syntax: _ }) => type_name(data_type),
@@ -38,7 +38,7 @@ pub(super) fn type_name(name: &DataType) -> ClauseCheck {
     if let Char(length) | Character(length) | Varchar(length) | CharVarying(length) | CharacterVarying(length) = name
         && let Some(ast::CharacterLength::IntegerLength { length: _, unit }) = length
     {
-        reject(&[(*unit == Some(ast::CharLengthUnits::Octets), "a length in OCTETS")])?;
+        reject_unless_legacy(&[(*unit == Some(ast::CharLengthUnits::Octets), "a length in OCTETS")])?;
     }
     element_type(name).into_iter().try_for_each(type_name)
 }
@@ -78,10 +78,8 @@ fn call(call: &ast::Function) -> ClauseCheck {
     // sqlparser reads these forms of the grammar as calls.
     let is_form = is_keyword(name, &["all", "some", "row"]);
     ignore(&[(is_keyword(name, &["all", "some"]) && null_treatment.is_some(), "IGNORE NULLS or RESPECT NULLS")]);
-    reject(&[
-        (*parameters != ast::FunctionArguments::None, "a second list of arguments"),
-        (is_form && has_aggregate_clause(call), "an aggregate's clause with ALL, SOME or ROW"),
-    ])
+    reject_unless_legacy(&[(is_form && has_aggregate_clause(call), "an aggregate's clause with ALL, SOME or ROW")])?;
+    reject(&[(*parameters != ast::FunctionArguments::None, "a second list of arguments")])
 }
 
 fn is_quantified(pattern: &Expr) -> bool {

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use sqlparser::ast;
 
-use super::rejection::{ClauseCheck, reject};
+use super::rejection::{ClauseCheck, reject, reject_unless_legacy};
 use crate::ignored_clauses::ignore;
 use crate::spellings::is_only;
 
@@ -31,16 +31,18 @@ pub(super) fn query(query: &ast::Query) -> ClauseCheck {
             let second = fetch.as_ref().filter(|_| limit.is_some());
             let differs = second.is_some_and(|fetch| fetch.with_ties || fetch.quantity != *limit);
             ignore(&[(second.is_some(), "FETCH beside an equal LIMIT")]);
-            reject(&[(!limit_by.is_empty(), "LIMIT BY"), (differs, "LIMIT with FETCH")])?;
+            reject_unless_legacy(&[(differs, "LIMIT with FETCH")])?;
+            reject(&[(!limit_by.is_empty(), "LIMIT BY")])?;
         }
         other => reject(&[(other.is_some(), "LIMIT with a comma")])?,
     }
     if let Some(ast::Fetch { with_ties, percent, quantity: _ }) = fetch {
         let skips_locked = locks.iter().any(|lock| lock.nonblock == Some(ast::NonBlock::SkipLocked));
-        reject(&[(*percent, "FETCH ... PERCENT"), (*with_ties && skips_locked, "WITH TIES beside SKIP LOCKED")])?;
+        reject_unless_legacy(&[(*with_ties && skips_locked, "WITH TIES beside SKIP LOCKED")])?;
+        reject(&[(*percent, "FETCH ... PERCENT")])?;
     }
+    reject_unless_legacy(&[(for_clause.is_some(), "FOR XML, JSON or BROWSE")])?;
     reject(&[
-        (for_clause.is_some(), "FOR XML, JSON or BROWSE"),
         (settings.is_some(), "SETTINGS"),
         (format_clause.is_some(), "FORMAT"),
         (!pipe_operators.is_empty(), "a pipe operator"),
@@ -134,14 +136,16 @@ pub(super) fn table_factor(factor: &ast::TableFactor) -> ClauseCheck {
             let has_settings = matches!(args, Some(ast::TableFunctionArgs { args: _, settings: Some(_) }));
             ignore(&[(with_hints.iter().any(is_harmless_hint), "a table hint")]);
             let has_hint = !is_only(factor) && !with_hints.iter().all(is_harmless_hint);
+            reject_unless_legacy(&[
+                (has_hint || !index_hints.is_empty(), "this table hint"),
+                (*with_ordinality && args.is_none(), "WITH ORDINALITY after a table"),
+                (sample.is_some() && args.is_some(), "TABLESAMPLE after a function"),
+            ])?;
             reject(&[
                 (has_settings, "SETTINGS"),
-                (has_hint || !index_hints.is_empty(), "this table hint"),
                 (version.is_some(), "a version of a table"),
-                (*with_ordinality && args.is_none(), "WITH ORDINALITY after a table"),
                 (!partitions.is_empty(), "PARTITION after a table"),
                 (json_path.is_some(), "a path after a table"),
-                (sample.is_some() && args.is_some(), "TABLESAMPLE after a function"),
             ])?;
             sample.iter().try_for_each(table_sample)?;
             table_alias(alias.as_ref())

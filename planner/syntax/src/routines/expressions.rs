@@ -7,11 +7,16 @@ use meridian_planner_base::error::{Place, SqlError};
 use sqlparser::ast::{AccessExpr, Expr, Ident};
 
 use super::names::lone_expression;
+use crate::grammar::SqlGrammar;
 use crate::literals::starts_at;
 use crate::name::{Name, ident, identifier};
 use crate::printing::sql_text;
 use crate::trees::{parse_client_query, parse_expression};
 use crate::walk::visit_expressions_mut;
+
+/// The grammar of a stored condition. CREATE TRIGGER checks a new one by the current grammar. Beyond their errors, the
+/// two differ only within subqueries, which PostgreSQL does not allow there.
+pub const TRIGGER_GRAMMAR: SqlGrammar = SqlGrammar::Legacy;
 
 /// Released versions accept the clauses of a SELECT after the expression, which make it a subquery.
 pub fn parse_code_expression(text: &str) -> Result<Expr, SqlError> {
@@ -21,7 +26,7 @@ pub fn parse_code_expression(text: &str) -> Result<Expr, SqlError> {
 
 /// The condition of a trigger, with another name for a column of OLD and NEW.
 pub fn with_column_renamed(condition: &str, from: &str, to: &str) -> Result<String, SqlError> {
-    let written = parse_code_expression(condition)?;
+    let written = TRIGGER_GRAMMAR.apply(|| parse_code_expression(condition))?;
     let mut renamed = written.clone();
     let _: ControlFlow<()> = visit_expressions_mut(&mut renamed, |part| {
         if let Some(column) = column_of_row(part).filter(|column| identifier(column) == from) {

@@ -15,6 +15,7 @@ use super::program::{
     SUBJECT, Source, Sql, Step, Target,
 };
 use super::reading::{ahead, enclosed, list, name, spelling, string, text_of, text_until, until};
+use crate::grammar::is_legacy;
 use crate::tokens::{Cursor, offset_of, split, tokenize};
 
 /// Deepest nesting of statements. The parser and the interpreter recurse on the stack.
@@ -279,9 +280,11 @@ fn assignment(cursor: &mut Cursor) -> Result<Step, SqlError> {
     let name = text_of(cursor.text, &start[..start.len() - cursor.rest().len()]);
     let path = if cursor.peek() == Some(&Token::LBracket) { until(cursor, &[":=", "="]) } else { &[] };
     becomes(cursor)?;
+    let mut row = Cursor::new(cursor.text, cursor.rest());
     let value = text_until(cursor, &[])?;
     let Some((_, inner)) = path.split_first() else {
-        return Ok(Step::Assign { target, index: None, whole: None, value: Sql::expression(value) });
+        let value = legacy_row(&mut row).unwrap_or_else(|| Sql::expression(value));
+        return Ok(Step::Assign { target, index: None, whole: None, value });
     };
     let whole = Sql::expression(&format!("({name}).\"{ASSIGNED}\"[({value})]{}", text_of(cursor.text, path)));
     // One element of an array is the common case, and needs no further plan.
@@ -291,6 +294,16 @@ fn assignment(cursor: &mut Cursor) -> Result<Step, SqlError> {
         Some(_) => Step::Assign { target, index, whole: Some(whole), value: Sql::expression(value) },
         None => Step::Assign { target, index, whole: None, value: whole },
     })
+}
+
+/// The legacy grammar assigns `ROW(a, b)` and `(a, b)` as a select list, so a record gets the fields `a` and `b`.
+fn legacy_row(cursor: &mut Cursor) -> Option<Sql> {
+    cursor.eat_word("row");
+    if !is_legacy() || ["select", "with", "values"].contains(&ahead(cursor, 1).as_str()) {
+        return None;
+    }
+    let fields = enclosed(cursor, |field| text_until(field, &[",", ")"])).ok()?;
+    (fields.len() > 1 && ahead(cursor, 0) == ";").then(|| Sql::expression(&fields.join(", ")))
 }
 
 fn iteration(cursor: &mut Cursor) -> Result<Iteration, SqlError> {

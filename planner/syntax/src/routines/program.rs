@@ -8,6 +8,7 @@ use meridian_planner_base::supervision::interruptible;
 use meridian_proto::sqlstate::{ASSERT_FAILURE, QUERY_CANCELED};
 
 use super::names::names_in;
+use crate::grammar::SqlGrammar;
 use crate::statement::{Direction, Statement};
 
 #[derive(Debug, Default)]
@@ -33,6 +34,8 @@ pub struct Sql {
     /// Key of the statement in caches.
     pub id: u64,
     pub text: String,
+    /// The grammar that was active when the statement was made.
+    pub grammar: SqlGrammar,
     parsed: OnceLock<Box<ParsedSql>>,
 }
 
@@ -208,7 +211,12 @@ pub struct Raise {
 impl Sql {
     pub fn statement(text: impl Into<String>) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        Self { id: NEXT.fetch_add(1, Ordering::Relaxed), text: text.into(), parsed: OnceLock::new() }
+        Self {
+            id: NEXT.fetch_add(1, Ordering::Relaxed),
+            text: text.into(),
+            grammar: SqlGrammar::active(),
+            parsed: OnceLock::new(),
+        }
     }
 
     pub fn parsed(&self, parse: &dyn Fn(&str) -> Result<Vec<Statement>, SqlError>) -> Result<&ParsedSql, SqlError> {

@@ -6,9 +6,13 @@ use meridian_proto::sqlstate::{INVALID_FUNCTION_DEFINITION, INVALID_NAME};
 use sqlparser::tokenizer::Token;
 
 use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until};
+use crate::grammar::SqlGrammar;
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::Name;
 use crate::tokens::{Cursor, tokenize};
+
+/// The last line of a stored definition in the current grammar. To earlier releases it is a comment.
+const GRAMMAR_MARKER: &str = "-- grammar 2";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routine {
@@ -27,6 +31,8 @@ pub struct Routine {
     pub is_definer: bool,
     /// Parameters of the session that have other values during a call.
     pub settings: Vec<(String, String)>,
+    /// The grammar of the body and the defaults.
+    pub grammar: SqlGrammar,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,12 +138,18 @@ fn mode(cursor: &mut Cursor) -> Option<Mode> {
 }
 
 impl Routine {
-    /// Parses a text of [`Self::definition`].
+    /// Parses a text of [`Self::stored`].
     pub fn parse(definition: &str) -> Result<Self, SqlError> {
         let tokens = tokenize(definition)?;
         let mut cursor = Cursor::new(definition, &tokens);
         let _ = cursor.eat_words(&["create", "or", "replace"]);
-        Self::read(&mut cursor)
+        let grammar = if definition.ends_with(GRAMMAR_MARKER) { SqlGrammar::Current } else { SqlGrammar::Legacy };
+        Ok(Self { grammar, ..Self::read(&mut cursor)? })
+    }
+
+    /// The text for the catalog.
+    pub fn stored(&self) -> String {
+        self.definition() + if self.grammar == SqlGrammar::Current { GRAMMAR_MARKER } else { "" }
     }
 
     /// Reads a definition from the word FUNCTION or PROCEDURE on.
@@ -147,6 +159,7 @@ impl Routine {
         let mut routine = Self { name, is_procedure, parameters, ..Self::default() };
         if !is_procedure && cursor.eat_words(&["returns", "table"]) {
             let columns = enclosed(cursor, Parameter::read)?;
+            ignore(&[(columns.iter().any(|column| column.mode != Mode::In), "the mode of a column of RETURNS TABLE")]);
             routine.parameters.extend(columns.into_iter().map(|column| Parameter { mode: Mode::Table, ..column }));
             routine.returns_set = true;
         } else if !is_procedure && !cursor.is_word_at(1, "null") && cursor.eat_word("returns") {

@@ -15,7 +15,7 @@ impl Statement {
         match self {
             Self::Explain { statement, .. } => statement.takes_variables(),
             Self::Code(code) => matches!(**code, CodeStatement::Call(_) | CodeStatement::RunJob(_)),
-            Self::Query(_) | Self::Call(_) | Self::CreateTableAs(_) => true,
+            Self::Query(_) | Self::Call(..) | Self::CreateTableAs(_) => true,
             other => other.as_write().is_some(),
         }
     }

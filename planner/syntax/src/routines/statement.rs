@@ -9,7 +9,6 @@ use super::program::Program;
 use super::reading::{ahead, list, name, string, text_until};
 use super::routine::{Routine, RoutineName, language};
 use super::trigger::CreateTrigger;
-use crate::calls::{PROCEDURES, function_name};
 use crate::ignored_clauses::ignore;
 use crate::name::{Name, object_name};
 use crate::tokens::Cursor;
@@ -26,7 +25,7 @@ pub enum CodeStatement {
     },
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Call {
     pub name: Name,
     pub arguments: Vec<ast::FunctionArg>,
@@ -111,21 +110,11 @@ impl CodeStatement {
         let tag = if verb == "comment" { verb.to_owned() } else { format!("{verb} {noun}") };
         Ok(Some(Self::Define { tag: tag.to_uppercase(), change: Box::new(change) }))
     }
-
-    /// Reads a CALL in the form of its SELECT; `None` for a built-in procedure that runs within a plan.
-    pub(crate) fn of_call(query: &ast::Query) -> Option<Self> {
-        let call = Call::of_query(query)?;
-        match call.name.name.as_str() {
-            "run_job" if call.arguments.len() == 1 => Some(Self::RunJob(call)),
-            name if PROCEDURES.contains(&name) && function_name(&call.name.to_tree()).is_some() => None,
-            _ => Some(Self::Call(call)),
-        }
-    }
 }
 
 impl Call {
     /// Reads `SELECT procedure(...)`; `None` for any other query.
-    fn of_query(query: &ast::Query) -> Option<Self> {
+    pub(crate) fn of_query(query: &ast::Query) -> Option<Self> {
         let expr = lone_expression(query)?;
         let ast::Expr::Function(ast::Function {
             name,
@@ -152,6 +141,7 @@ fn block(cursor: &mut Cursor) -> Result<Program, SqlError> {
     let body = string(cursor)?;
     let behind = cursor.eat_word("language").then(|| language(cursor)).transpose()?;
     cursor.expect_end()?;
+    ignore(&[(before.is_some() && behind.is_some(), "a second LANGUAGE")]);
     match before.or(behind).filter(|language| language != "plpgsql") {
         Some(other) => {
             Err(SqlError::unsupported(format!("language \"{other}\" does not support inline code execution")))

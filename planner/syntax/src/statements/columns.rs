@@ -12,6 +12,7 @@ use sqlparser::ast::{self, ColumnOption, CreateTableOptions, Expr};
 use super::constraints;
 use super::constraints::WrittenConstraint;
 use super::sequences::{of_type, serial_type, with_options};
+use crate::grammar::is_legacy;
 use crate::ignored_clauses::note_ignored;
 use crate::name::{Name, identifier, object_name};
 use crate::spellings::SEQUENCE_QUOTE;
@@ -123,7 +124,7 @@ pub(crate) fn new_column(definition: &ast::ColumnDef) -> Result<NewColumn, SqlEr
         if_not_exists: false,
     };
     options.iter().try_for_each(|option| new.add_option(option))?;
-    if new.value.is_some() && new.sequence.is_some() {
+    if new.sequence.is_some() && new.value.take().is_some() && !is_legacy() {
         return Err(new.second_value());
     }
     new.column.not_null |= new.sequence.is_some();
@@ -138,7 +139,9 @@ impl NewColumn {
             ColumnOption::Null | ColumnOption::Unique(_) | ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}
             ColumnOption::NotNull | ColumnOption::PrimaryKey(_) => self.column.not_null = true,
             ColumnOption::Collation(collation) if is_bytewise(collation) && !has_foreign_schema(collation) => {
-                if !matches!(self.column.sql_type.innermost(), SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_)) {
+                if !matches!(self.column.sql_type.innermost(), SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_))
+                    && !is_legacy()
+                {
                     return Err(SqlError::new(DATATYPE_MISMATCH, "collations are only supported by string types"));
                 }
             }
@@ -171,7 +174,7 @@ impl NewColumn {
     }
 
     fn set_value(&mut self, value: ColumnValue) -> Result<(), SqlError> {
-        if self.value.as_ref().is_some_and(|earlier| *earlier != value) {
+        if self.value.as_ref().is_some_and(|earlier| *earlier != value) && !is_legacy() {
             return Err(self.second_value());
         }
         self.value = Some(value);

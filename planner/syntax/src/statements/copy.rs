@@ -5,11 +5,13 @@ use std::sync::Arc;
 use meridian_pgtypes::Encoding;
 use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyHeader, CopyOptions, encoding};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::settings::parse_bool;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
 use super::writes::{classify, has_write, returns_rows};
+use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::Name;
 use crate::statement::{CopyFrom, CopySource, CopyTo, Statement};
 use crate::tokens::Cursor;
@@ -22,6 +24,7 @@ pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         cursor.expect_word("to")?;
         expect_client(cursor, "STDOUT")?;
         let options = parse_options(cursor)?;
+        note_misplaced(&options, false);
         cursor.expect_end()?;
         return Ok(Statement::CopyTo(CopyTo { source, options }.into()));
     }
@@ -33,6 +36,7 @@ pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     expect_client(cursor, if is_from { "STDIN" } else { "STDOUT" })?;
     let options = parse_options(cursor)?;
+    note_misplaced(&options, is_from);
     if is_from {
         let condition = parse_condition(cursor)?;
         return Ok(Statement::CopyFrom(CopyFrom { table: Name { schema, name }, columns, options, condition }.into()));
@@ -43,6 +47,16 @@ pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect_end()?;
     let source = CopySource::Query(columns_query(&Name { schema, name }, &columns)?);
     Ok(Statement::CopyTo(CopyTo { source, options }.into()))
+}
+
+/// Notes the options that only the other direction reads.
+fn note_misplaced(options: &CopyOptions, is_from: bool) {
+    ignore(&[
+        (is_from && options.force_quote != CopyColumns::None, "FORCE_QUOTE in COPY FROM"),
+        (!is_from && options.force_null != CopyColumns::None, "FORCE_NULL in COPY TO"),
+        (!is_from && options.force_not_null != CopyColumns::None, "FORCE_NOT_NULL in COPY TO"),
+        (!is_from && options.header == CopyHeader::Match, "MATCH in COPY TO"),
+    ]);
 }
 
 fn parse_source(cursor: &Cursor) -> Result<CopySource, SqlError> {
@@ -99,6 +113,7 @@ fn parse_columns(cursor: &mut Cursor) -> Result<Vec<String>, SqlError> {
 /// Options as written. `finish` adds the defaults of the format.
 #[derive(Default)]
 struct Said {
+    names: Vec<String>,
     format: Option<CopyFormat>,
     delimiter: Option<String>,
     null: Option<String>,
@@ -134,6 +149,8 @@ fn parse_options(cursor: &mut Cursor) -> Result<CopyOptions, SqlError> {
 
 fn parse_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
     let name = cursor.identifier()?;
+    ignore(&[(said.names.contains(&name), "an option before its repetition")]);
+    said.names.push(name.clone());
     match name.as_str() {
         "format" => {
             let format = value(cursor)?;
@@ -159,7 +176,7 @@ fn parse_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
         "force_null" => said.force_null = parse_choice(cursor)?,
         "freeze" => {
             // FREEZE is a hint for PostgreSQL's visibility maps, which we do not have.
-            let _ = optional_value(cursor);
+            ignore(&[(optional_value(cursor).is_none_or(|value| parse_bool(&value) != Some(false)), "FREEZE")]);
         }
         "encoding" => said.encoding = Some(encoding(&value(cursor)?)?),
         _ => return Err(SqlError::new(SYNTAX_ERROR, format!("option \"{name}\" not recognized"))),
@@ -186,6 +203,7 @@ fn parse_old_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError
     } else if cursor.eat_word("header") {
         said.header = Some(CopyHeader::Present);
     } else if cursor.eat_word("freeze") {
+        note_ignored("FREEZE");
     } else if cursor.eat_word("delimiter") || cursor.eat_word("delimiters") {
         said.delimiter = Some(old_value(cursor)?);
     } else if cursor.eat_word("null") {

@@ -45,6 +45,7 @@ pub(crate) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlEr
             CreateTableAs { table, columns, query, has_rows, on_commit, if_not_exists }.into(),
         ));
     }
+    ignore(&[(!has_rows, "WITH NO DATA without a query")]);
     let like = like(&mut elements)?;
     if like.is_some() {
         list.drain(1..=inside.len() - elements.rest().len());

@@ -8,6 +8,7 @@ use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use sqlparser::tokenizer::Token;
 
 use super::roles::{RoleStatement, Target, configure, role};
+use crate::ignored_clauses::{ignore, note_ignored};
 use crate::statement::Statement;
 use crate::tokens::Cursor;
 
@@ -65,9 +66,11 @@ pub(crate) fn database(cursor: &mut Cursor, verb: &str) -> Result<Statement, Sql
         }
         // Data nodes place their files themselves.
         _ if cursor.eat_words(&["set", "tablespace"]) => {
+            note_ignored("TABLESPACE");
             cursor.identifier().map(|_| DatabaseAction::Alter(DatabaseOptions::default()))?
         }
         _ if cursor.eat_words(&["refresh", "collation", "version"]) => {
+            note_ignored("REFRESH COLLATION VERSION");
             DatabaseAction::Alter(DatabaseOptions::default())
         }
         _ if cursor.is_word("set") || cursor.is_word("reset") => {
@@ -110,7 +113,11 @@ fn options(cursor: &mut Cursor, creates: bool) -> Result<DatabaseOptions, SqlErr
             ("template", true) => options.template = value,
             ("encoding", true) => options.encoding = value,
             ("locale" | "lc_collate" | "icu_locale", true) => options.collations.extend(value),
-            ("lc_ctype" | "locale_provider" | "collation_version" | "strategy", true) | ("tablespace", _) => {}
+            ("lc_ctype", true) => ignore(&[(value.is_some(), "LC_CTYPE")]),
+            ("locale_provider", true) => ignore(&[(value.is_some_and(|name| name != "libc"), "LOCALE_PROVIDER")]),
+            ("collation_version", true) => note_ignored("COLLATION_VERSION"),
+            ("strategy", true) => note_ignored("STRATEGY"),
+            ("tablespace", _) => note_ignored("TABLESPACE"),
             ("oid", true) => return Err(SqlError::unsupported("the OID of a database cannot be chosen")),
             _ => return Err(SqlError::new(SYNTAX_ERROR, format!("option \"{name}\" not recognized"))),
         }

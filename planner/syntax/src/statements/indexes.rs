@@ -4,6 +4,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use sqlparser::ast;
 
+use crate::grammar::SqlGrammar;
 use crate::name::identifier;
 use crate::printing::sql_text;
 use crate::tokens::tokenize;
@@ -87,7 +88,7 @@ impl IndexShape {
     /// `None` for a text of an older release that is no valid SQL.
     pub fn parse(text: &str) -> Option<Self> {
         let text = format!("CREATE INDEX ON t USING {text}");
-        match parse_sql(&text, &tokenize(&text).ok()?).ok()? {
+        match SqlGrammar::Legacy.apply(|| parse_sql(&text, &tokenize(&text)?)).ok()? {
             ast::Statement::CreateIndex(create) => {
                 IndexShape::of_statement(&create).printed(&|value| Ok(sql_text(value))).ok()
             }

@@ -5,7 +5,7 @@ use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::sqlstate::{INVALID_GRANT_OPERATION, SYNTAX_ERROR};
 use sqlparser::tokenizer::Token;
 
-use crate::ignored_clauses::note_ignored;
+use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::Name;
 use crate::parse::{parameter_name, set};
 use crate::routines::routine::RoutineName;
@@ -197,7 +197,7 @@ fn options(cursor: &mut Cursor) -> Result<RoleOptions, SqlError> {
             "createdb" => options.creates_databases = Some(is_on),
             "login" => options.can_login = Some(is_on),
             // There is neither streaming replication nor row security.
-            "replication" | "bypassrls" => {}
+            "replication" | "bypassrls" => ignore(&[(is_on, "REPLICATION or BYPASSRLS")]),
             _ => other_option(cursor, &word, &mut options)?,
         }
     }
@@ -231,6 +231,7 @@ fn other_option(cursor: &mut Cursor, word: &str, options: &mut RoleOptions) -> R
             options.members.extend(members.into_iter().map(|member| (member, word == "admin")));
         }
         "sysid" => {
+            note_ignored("SYSID");
             integer(cursor)?;
         }
         _ => return Err(SqlError::new(SYNTAX_ERROR, format!("unrecognized role option \"{word}\""))),
@@ -328,7 +329,7 @@ pub(crate) fn drop_owned(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     cursor.expect_word("by")?;
     let roles = list(cursor, role)?;
-    let _ = cursor.eat_word("cascade") || cursor.eat_word("restrict");
+    ignore(&[(!cursor.eat_word("restrict") && cursor.eat_word("cascade"), "CASCADE")]);
     cursor.expect_end()?;
     Ok(statement(RoleStatement::DropOwned { roles }))
 }
@@ -369,7 +370,7 @@ fn end_of_grant(cursor: &mut Cursor) -> Result<(), SqlError> {
         note_ignored("GRANTED BY");
         role(cursor)?;
     }
-    let _ = cursor.eat_word("cascade") || cursor.eat_word("restrict");
+    ignore(&[(!cursor.eat_word("restrict") && cursor.eat_word("cascade"), "CASCADE")]);
     cursor.expect_end()
 }
 

@@ -8,6 +8,7 @@ use sqlparser::ast::{self, DataType, SequenceOptions};
 use sqlparser::tokenizer::Token;
 
 use crate::current_database::check_database;
+use crate::ignored_clauses::ignore;
 use crate::name::{Name, identifier};
 use crate::statement::{CreateObject, NewObject, Statement};
 use crate::tokens::Cursor;
@@ -110,6 +111,7 @@ pub(crate) fn create_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let (schema, name) = cursor.qualified()?;
     let change = sequence_change(cursor)?;
+    ignore(&[(change.restart.is_some(), "RESTART of a new sequence"), (change.name.is_some(), "SEQUENCE NAME")]);
     let kind = NewObject::Sequence { sequence: change.create(&SqlType::Int8)?, owner: change.owner.flatten() };
     let create = CreateObject { name: Name { schema, name }, kind, replaces: false, if_not_exists };
     Ok(Statement::CreateObject(create.into()))
@@ -156,7 +158,9 @@ fn option(cursor: &mut Cursor) -> Result<SequenceOptions, SqlError> {
         return Ok(SequenceOptions::StartWith(value(cursor)?, with));
     }
     if cursor.eat_word("cache") {
-        return Ok(SequenceOptions::Cache(value(cursor)?));
+        let count = value(cursor)?;
+        note_cache(&count);
+        return Ok(SequenceOptions::Cache(count));
     }
     if cursor.eat_word("cycle") {
         return Ok(SequenceOptions::Cycle(has_no));
@@ -174,8 +178,7 @@ pub(crate) fn with_options(mut sequence: Sequence, options: &[SequenceOptions]) 
             SequenceOptions::MaxValue(value) => max = value.as_ref().map(number).transpose()?,
             SequenceOptions::StartWith(value, _) => start = Some(number(value)?),
             SequenceOptions::Cycle(no) => sequence.cycles = !no,
-            // Accepted without effect: each gateway reserves ranges of values as it needs them.
-            SequenceOptions::Cache(_) => {}
+            SequenceOptions::Cache(count) => note_cache(count),
         }
     }
     if sequence.increment == 0 {
@@ -200,6 +203,11 @@ pub(crate) fn with_options(mut sequence: Sequence, options: &[SequenceOptions]) 
     }
     sequence.next = Some(sequence.start);
     Ok(sequence)
+}
+
+/// Each gateway reserves ranges of values as it needs them. `CACHE 1` is the default, which every dump spells out.
+fn note_cache(count: &ast::Expr) {
+    ignore(&[(!matches!(number(count), Ok(1)), "CACHE")]);
 }
 
 fn number(expr: &ast::Expr) -> Result<i64, SqlError> {

@@ -84,3 +84,6 @@ CREATE PROCEDURE move_chunk(INOUT a int) LANGUAGE sql AS 'SELECT 6';
 CREATE PROCEDURE run_job(INOUT a int) LANGUAGE sql AS 'SELECT 7';
 CALL s.move_chunk(1);
 CALL s.run_job(1);
+CALL move_chunk(1);
+CALL run_job(1);
+DO $$ DECLARE a int; b int; BEGIN CALL move_chunk(a); CALL run_job(b); ASSERT a * b = 42; END $$;

@@ -373,7 +373,7 @@ pub fn call_of(job: &Job, view: &CatalogView) -> (String, String) {
         return (format!("CALL {}({}, '{config}')", job.procedure, job.id), application_name(job));
     }
     if job.action.is_some() {
-        return (format!("CALL run_job({})", job.id), application_name(job));
+        return (format!("CALL pg_catalog.run_job({})", job.id), application_name(job));
     }
     let config = full_config(job, view.table(job.table).map(AsRef::as_ref)).replace('\'', "''");
     (format!("CALL _timescaledb_functions.{}({}, '{config}')", job.procedure, job.id), application_name(job))
