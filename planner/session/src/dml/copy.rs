@@ -59,7 +59,7 @@ impl WriteExecutor<'_> {
         let condition = CopyCondition::try_new(copy, &table, &planning)?;
         let condition_reads = condition
             .iter()
-            .flat_map(|condition| &condition.routines)
+            .flat_map(|condition| &condition.called)
             .any(|name| self.session.reads_table(RowCode::Routine(name), &table, &catalog));
         let maker = RowMaker::new(Arc::clone(&table), given, &planning)?.with_condition(condition);
         let reading = (condition_reads || self.defaults_read(&maker, &catalog)).then(|| Box::new(copy.clone()));

@@ -19,21 +19,21 @@ pub(crate) struct CopyCondition {
     /// Schema of the rows before they are checked, in which every column is nullable.
     schema: SchemaRef,
     /// The names of the volatile routines that the condition calls.
-    pub routines: Vec<String>,
+    pub called: Vec<String>,
 }
 
 impl CopyCondition {
     pub(crate) fn try_new(copy: &CopyFrom, table: &Table, planning: &Planning) -> Result<Option<Self>, SqlError> {
         let Some(condition) = &copy.condition else { return Ok(None) };
         let (columns, schema) = loose_columns(table)?;
-        let (to, mut routines) = (Assignment::to(Clause::CopyCondition, &[]), Vec::new());
+        let (to, mut called) = (Assignment::to(Clause::CopyCondition, &[]), Vec::new());
         planning
             .bind_value(condition, table, to)?
             .targets
             .iter()
-            .for_each(|bound| add_volatile_routines(bound, &mut routines));
+            .for_each(|bound| add_volatile_routines(bound, &mut called));
         let condition = planning.value(condition, &columns, to)?;
-        Ok(Some(Self { predicate: planning.compile(condition.expr, &columns)?, schema, routines }))
+        Ok(Some(Self { predicate: planning.compile(condition.expr, &columns)?, schema, called }))
     }
 
     /// Keeps only the rows that satisfy the condition.
