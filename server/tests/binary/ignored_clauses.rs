@@ -54,8 +54,6 @@ const STATEMENTS: &[(&str, &[&str])] = &[
     ("CREATE FUNCTION f() RETURNS int COST 5 RETURN 1", &["COST or ROWS of a routine"]),
     ("ALTER FUNCTION f PARALLEL SAFE", &["PARALLEL"]),
     ("CREATE INDEX ON t USING nope (v nope_ops)", &["the method of an index", "an operator class"]),
-    ("CLUSTER VERBOSE t USING t_pkey", &["VERBOSE", "the index of CLUSTER"]),
-    ("REINDEX (VERBOSE) TABLE t", &["an option of REINDEX"]),
     ("ALTER DATABASE meridian SET TABLESPACE fast", &["TABLESPACE"]),
     ("CREATE ROLE r BYPASSRLS SYSID 1", &["REPLICATION or BYPASSRLS", "SYSID"]),
     ("ALTER ROLE r NOREPLICATION", &[]),

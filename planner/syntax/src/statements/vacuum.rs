@@ -8,7 +8,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
 use super::create_table::column_names;
-use crate::ignored_clauses::{ignore, note_ignored};
+use crate::ignored_clauses::ignore;
 use crate::name::Name;
 use crate::statement::Statement;
 use crate::tokens::Cursor;
@@ -36,10 +36,9 @@ pub(crate) fn vacuum(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 /// `CLUSTER [VERBOSE] [table [USING index]]`
 pub(crate) fn cluster(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
-    ignore(&[(cursor.eat_word("verbose"), "VERBOSE")]);
+    cursor.eat_word("verbose");
     let queries = if cursor.is_end() { Vec::new() } else { vec![query_of_table(cursor)?] };
     if cursor.eat_word("using") {
-        note_ignored("the index of CLUSTER");
         cursor.identifier()?;
     }
     cursor.expect_end().map(|()| Statement::Vacuum { tag: "CLUSTER", queries })
@@ -49,7 +48,6 @@ pub(crate) fn cluster(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 pub(crate) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     if cursor.eat(&Token::LParen) {
-        note_ignored("an option of REINDEX");
         cursor.up_to_close()?;
     }
     let kind = ["table", "index", "schema", "database"].into_iter().find(|kind| cursor.eat_word(kind));
