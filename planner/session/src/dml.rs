@@ -17,6 +17,7 @@ mod cached_binding;
 pub(crate) mod write_context;
 mod returning;
 mod row_feed;
+mod row_results;
 pub(crate) mod update_delete;
 pub(crate) mod constraint_checker;
 pub(crate) mod table_writer;
