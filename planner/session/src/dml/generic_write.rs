@@ -78,7 +78,8 @@ impl GenericWrite {
             table: Arc::clone(&change.table),
             schema: change.table.schema.arrow(),
             columns: Vec::new(),
-            maker: RowMaker::for_change(change, planning).ok().flatten(),
+            // With a routine in a default or a check, the rows may be changed one by one, which needs the query.
+            maker: RowMaker::for_change(change, planning).ok()?,
             conflict: None,
             clocks: ClockParameters::new(generic),
         })

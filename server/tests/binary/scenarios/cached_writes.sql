@@ -246,3 +246,14 @@ EXECUTE bump(NULL);
 ALTER TABLE t RENAME v TO renamed;
 EXECUTE bump(1);
 --> error 42703
+
+-- A default that reads its own table.
+CREATE TABLE counted (id int, v bigint);
+CREATE FUNCTION next_v() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN (SELECT max(v) + 1 FROM counted); END $$;
+ALTER TABLE counted ALTER v SET DEFAULT next_v();
+INSERT INTO counted VALUES (1, 0), (2, 0);
+UPDATE counted SET v = DEFAULT WHERE id > 0;
+UPDATE counted SET v = DEFAULT WHERE id > 0;
+UPDATE counted SET v = DEFAULT WHERE id > 0;
+UPDATE counted SET v = DEFAULT WHERE id > 0;
+SELECT v FROM counted ORDER BY v;
