@@ -1,6 +1,6 @@
 -- Statements that grow, each after its name. A part in braces is repeated, with `#` counting from 1 and `@` from 0.
 -- `$` is the number of copies, and `?` the sign of a parameter.
--- The first statement creates their table. Queries nest about 120 levels deep, and are refused beyond that.
+-- The first statement creates their table. Queries nest 1,024 levels deep, and are refused beyond that.
 table: SET meridian.enable_plan_cache = off; CREATE TEMPORARY TABLE g AS SELECT 1 AS n, 1.5::float8 AS f, 1.5::numeric(10, 2) AS d, 1.5::numeric AS u, 'a'::text AS s, true AS b, timestamptz '2024-01-01' AS t, interval '1 hour' AS i, '[1]'::jsonb AS j, ARRAY[1] AS a
 
 integer sum: SELECT n{ + #} FROM g
@@ -51,6 +51,8 @@ nested bounds: SELECT {(b NOT BETWEEN SYMMETRIC true AND }b{)} FROM g
 nested LIKE: SELECT {(}s{ LIKE 't%')::text} FROM g
 nested patterns: SELECT {(}s{ ~ 't')::text} FROM g
 nested IS NULL: SELECT {(}n{ IS NULL)} FROM g
+nested ISNULL: SELECT {(}n{ ISNULL)} FROM g
+nested BETWEEN of rows: SELECT {((}b{, n) BETWEEN (false, 0) AND (b, #))} FROM g
 nested TRY_CAST: SELECT {TRY_CAST(}n{ + 1 AS int)} FROM g
 nested slices: SELECT {(}a{)[1:#]} FROM g
 nested ARRAY: SELECT {(ARRAY[}n{])[1]} FROM g
@@ -121,3 +123,4 @@ uncorrelated subqueries: SELECT 0{, (SELECT max(n + #) FROM g)}
 sum of subqueries: SELECT 0{ + (SELECT count(*) FROM g h WHERE h.n = g.n + #)} FROM g
 AND of EXISTS: SELECT n FROM g WHERE b{ AND EXISTS (SELECT FROM g h WHERE h.n = g.n AND h.f > -#)}
 OR of IN subqueries: SELECT n FROM g WHERE b{ OR n IN (SELECT n + # FROM g)}
+nested row subqueries: SELECT n FROM g WHERE {(n, s) = (SELECT n, s FROM g WHERE }b{)}

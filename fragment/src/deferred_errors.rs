@@ -23,7 +23,8 @@ use datafusion::physical_plan::{
 use futures::{StreamExt, TryStreamExt, future, stream};
 use meridian_hyperfunctions::failures::failure_of;
 
-use crate::join::{Expression, Join, Plan, is_volatile};
+use crate::functions::is_known_scalar;
+use crate::join::{Expression, Join, Plan};
 use crate::operator_methods;
 use crate::timed::in_place_of;
 use crate::walk::TreeWalk;
@@ -234,7 +235,14 @@ fn may_fail(operator: &Plan) -> bool {
     let items = operator.downcast_ref::<ProjectionExec>().map_or(&[][..], ProjectionExec::expr);
     let predicate = operator.downcast_ref::<FilterExec>().map(FilterExec::predicate);
     let mut values = items.iter().map(|item| &item.expr).chain(predicate);
-    values.clone().any(|value| value.exists(computes).unwrap_or(false)) && !values.any(is_volatile)
+    values.clone().any(|value| value.exists(computes).unwrap_or(false)) && !values.any(has_effects)
+}
+
+/// The volatile functions that shards know, such as `random`, change no state that a query can see.
+fn has_effects(value: &Expression) -> bool {
+    let is_harmless =
+        |part: &Expression| part.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| is_known_scalar(call.fun()));
+    value.exists(|part| Ok(part.is_volatile_node() && !is_harmless(part))).unwrap_or(true)
 }
 
 fn evaluate(operator: &Plan, batch: &RecordBatch) -> Result<RecordBatch> {

@@ -258,7 +258,7 @@ fn nothing_unfinished_is_left() {
 #[test]
 fn patterns_of_syntax_nodes_name_every_field() {
     check_all(|path, source| {
-        if !path.starts_with("planner/syntax/src") && !path.starts_with("planner/binder/src") {
+        if !["syntax", "binder", "logical"].iter().any(|name| path.starts_with(&format!("planner/{name}/src"))) {
             return vec![];
         }
         let code = source.code.join(" ");

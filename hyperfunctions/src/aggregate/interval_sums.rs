@@ -13,11 +13,10 @@ use datafusion::logical_expr::Accumulator;
 use datafusion::logical_expr::function::StateFieldsArgs;
 use datafusion::logical_expr::utils::format_state_name;
 use meridian_proto::sqlstate::DATETIME_FIELD_OVERFLOW;
-use meridian_proto::time::US_PER_DAY;
 
 use crate::failures::refusal;
 use crate::time::bucket::negate;
-use crate::time::dates::sum;
+use crate::time::dates::{interval_of, sum};
 use crate::time::times::{divide_one, interval_key};
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
@@ -70,12 +69,7 @@ impl IntervalSum {
         match (with_time(self.time_ns), self.is_average) {
             (Some(total), false) => Some(total),
             (Some(total), true) => divide_one(total, self.count as f64),
-            // Hours that do not fit become days, which gives an equal interval.
-            (None, false) => {
-                let day_ns = i128::from(US_PER_DAY) * 1000;
-                let days = IntervalMonthDayNano::new(0, (self.time_ns / day_ns).try_into().ok()?, 0);
-                sum(with_time(self.time_ns % day_ns)?, days)
-            }
+            (None, false) => interval_of(self.sum.months, self.sum.days, self.time_ns),
             (None, true) => {
                 let count = i128::from(self.count);
                 let share_ns = self.time_ns / 1000 / count * 1000;

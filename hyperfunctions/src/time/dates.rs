@@ -90,11 +90,18 @@ fn sums(columns: &[ArrayRef], signed: fn(IntervalMonthDayNano) -> Option<Interva
 
 /// The sum of two intervals; `None` if it is out of range.
 pub(crate) fn sum(left: IntervalMonthDayNano, right: IntervalMonthDayNano) -> Option<IntervalMonthDayNano> {
-    Some(IntervalMonthDayNano {
-        months: left.months.checked_add(right.months)?,
-        days: left.days.checked_add(right.days)?,
-        nanoseconds: left.nanoseconds.checked_add(right.nanoseconds)?,
-    })
+    let time_ns = i128::from(left.nanoseconds) + i128::from(right.nanoseconds);
+    interval_of(left.months.checked_add(right.months)?, left.days.checked_add(right.days)?, time_ns)
+}
+
+/// Arrow's nanoseconds hold 292 years. The whole days of a longer time become days, which gives an equal interval.
+pub(crate) fn interval_of(months: i32, days: i32, time_ns: i128) -> Option<IntervalMonthDayNano> {
+    if let Ok(nanoseconds) = time_ns.try_into() {
+        return Some(IntervalMonthDayNano { months, days, nanoseconds });
+    }
+    let us = i64::try_from(time_ns / 1000).ok()?;
+    let days = days.checked_add((us / US_PER_DAY).try_into().ok()?)?;
+    Some(IntervalMonthDayNano { months, days, nanoseconds: us % US_PER_DAY * 1000 })
 }
 
 fn bins(columns: &[ArrayRef]) -> Result<ArrayRef> {

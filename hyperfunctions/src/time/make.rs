@@ -19,6 +19,7 @@ use meridian_proto::zone::Zone;
 use crate::failures::{no_such_function, refusal};
 use crate::form::{Form, functions as of_forms, texts_of};
 use crate::properties::Properties;
+use crate::time::dates::interval_of;
 use crate::time::parts::time_type;
 
 /// 4714-11-24 BC, the first day of the type date.
@@ -84,8 +85,11 @@ fn intervals(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let days = i32::try_from(part(2) * 7 + part(3));
         let us = (part(4) * 60 + part(5)) as f64 * 60e6 + (seconds * 1e6).round_ties_even();
         match (months, days) {
-            (Ok(months), Ok(days)) if us.abs() < 9.2e15 => {
-                Ok(Some(IntervalMonthDayNano { months, days, nanoseconds: us as i64 * 1000 }))
+            (Ok(months), Ok(days))
+                if us.is_finite()
+                    && let Some(interval) = interval_of(months, days, (us as i128).saturating_mul(1000)) =>
+            {
+                Ok(Some(interval))
             }
             _ => Err(refusal(DATETIME_FIELD_OVERFLOW, "interval out of range")),
         }

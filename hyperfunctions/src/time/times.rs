@@ -21,6 +21,7 @@ use meridian_proto::zone::Zone;
 use crate::failures::{no_such_function, refusal};
 use crate::properties::Properties;
 use crate::time::bucket::{add_interval, add_interval_in, negate, out_of_range};
+use crate::time::dates::interval_of;
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
@@ -427,8 +428,7 @@ fn scale_parts(interval: IntervalMonthDayNano, scale: impl Fn(f64) -> f64) -> Op
     }
     let days_whole = days_whole.checked_add(month_days_whole as i32)?;
     let us = (scale((interval.nanoseconds / 1000) as f64) + seconds * 1e6).round_ties_even();
-    let nanoseconds = (us.abs() < 9.2e15).then(|| us as i64 * 1000)?;
-    Some(IntervalMonthDayNano { months: months_whole, days: days_whole, nanoseconds })
+    interval_of(months_whole, days_whole, us.is_finite().then_some(us as i128)?.checked_mul(1000)?)
 }
 
 /// The length of an interval in nanoseconds, with months of 30 days.

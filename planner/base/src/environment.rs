@@ -9,6 +9,7 @@ use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION}
 
 use crate::advisory::AdvisoryLocks;
 use crate::error::SqlError;
+use crate::evaluation::SharedEvaluation;
 use crate::outcome::{Notice, Notices};
 use crate::sequences::Sequences;
 use crate::settings::Settings;
@@ -34,6 +35,7 @@ pub struct Environment {
     pub format: Arc<Format>,
     pub transaction_us: i64,
     pub statement_us: i64,
+    pub evaluation: SharedEvaluation,
     /// The scope in which a routine runs the statement. Its trait belongs to the binder, so it is not named here.
     pub variables: Option<Arc<dyn Any + Send + Sync>>,
 }

@@ -23,6 +23,7 @@ pub fn environment(zone: &str) -> Arc<Environment> {
     settings.set("timezone", zone, false).unwrap();
     let now_us = 1_700_000_000_000_000;
     Arc::new(Environment {
+        evaluation: Default::default(),
         format: Arc::new(settings.format(Some(now_us))),
         settings: Arc::new(Mutex::new(settings)),
         notices: Notices::default(),

@@ -145,7 +145,8 @@ type Views = HashMap<(Option<String>, String), Option<Arc<Query>>>;
 #[derive(Default)]
 struct Nesting {
     subqueries: usize,
-    row_subqueries: usize,
+    /// Levels of copied subqueries within the finished expressions of the subquery at hand.
+    copied_subqueries: usize,
     betweens: usize,
     /// All BETWEENs so far, also the finished ones.
     betweens_begun: usize,

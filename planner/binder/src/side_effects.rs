@@ -26,14 +26,8 @@ pub enum StateAccess {
 impl StateAccess {
     /// The accesses of an expression, without those of its subqueries.
     pub fn within(expr: &Expr) -> Vec<Self> {
-        let mut found = Vec::new();
-        expr.any(&mut |part, depth| {
-            if let (Node::Call(call), 0) = (&part.node, depth) {
-                found.extend(Self::of_call(call));
-            }
-            false
-        });
-        found
+        let access = |part: &Expr| if let Node::Call(call) = &part.node { Self::of_call(call) } else { None };
+        expr.own_parts().filter_map(access).collect()
     }
 
     #[must_use]

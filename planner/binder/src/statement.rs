@@ -174,6 +174,8 @@ pub struct BoundLock {
     pub locked: Vec<Arc<Table>>,
     /// OFFSET and LIMIT of SKIP LOCKED. Skipped rows do not count, so both apply while locking.
     pub window: Option<OutputQuery>,
+    /// Whether a LATERAL subquery may have no row for an outer join, and so nothing to lock.
+    pub skips_unmatched: bool,
     pub is_shared: bool,
     pub wait: RowWait,
 }

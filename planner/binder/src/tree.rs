@@ -419,6 +419,12 @@ impl Expr {
         }
     }
 
+    /// Whether the expression is a constant, or a cast of one.
+    #[must_use]
+    pub fn is_constant(&self) -> bool {
+        !self.any(&mut |part, _| !matches!(part.node, Node::Constant(_) | Node::Cast(..)))
+    }
+
     /// The operands, without those in a subquery.
     #[must_use]
     pub fn operands(&self) -> Vec<&Self> {
@@ -439,6 +445,16 @@ impl Expr {
             }
             _ => Vec::new(),
         }
+    }
+
+    /// The expression and all its parts, without those in a subquery.
+    pub fn own_parts(&self) -> impl Iterator<Item = &Self> {
+        let mut waiting = vec![self];
+        std::iter::from_fn(move || {
+            let part = waiting.pop()?;
+            waiting.extend(part.operands().into_iter().rev());
+            Some(part)
+        })
     }
 
     /// Whether the expression or a part of it passes a test, which also gets the number of subqueries around the part.

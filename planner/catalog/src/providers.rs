@@ -12,6 +12,7 @@ use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{EnumType, Enums};
 use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_logical::relations::{Facts, Relations};
+use meridian_planner_logical::subplan::SubplanRunner;
 use meridian_planner_physical::table::MeridianTable;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::trees::parse_query_text;
@@ -22,7 +23,7 @@ use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use sqlparser::ast;
 
 use crate::relation::Relation;
-use crate::routines::function::{described, kernel_of};
+use crate::routines::function::{Host, described, kernel_of};
 use crate::statement_catalog::StatementCatalog;
 use crate::system::{PG_CATALOG, StatementObjects, is_system_name, system_table};
 use crate::timescale::cluster_views::cluster_view;
@@ -135,6 +136,10 @@ impl Relations for StatementCatalog {
 
     fn routine(&self, call: &Call, environment: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError> {
         kernel_of(call, self, environment)
+    }
+
+    fn subplan_runner(&self) -> Option<Arc<dyn SubplanRunner>> {
+        Some(Arc::<dyn Host>::clone(self.overlay.host.as_ref()?.downcast_ref()?))
     }
 
     fn objects(&self) -> Arc<dyn Objects> {

@@ -13,6 +13,7 @@ use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::evaluation::PlanHazards;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_catalog::origins::traced_columns;
@@ -90,6 +91,7 @@ impl Tables {
 pub struct Template {
     tables: Tables,
     columns: Vec<OutputColumn>,
+    hazards: PlanHazards,
     plan_parameters: Vec<PlanParameter>,
     /// Optimized logical plan.
     logical: LogicalPlan,
@@ -135,6 +137,7 @@ impl Template {
 
     /// The plan for one statement.
     pub async fn plan(&self, asked: &Asked<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        asked.environment.evaluation.note(self.hazards);
         let value = |plan_parameter: &PlanParameter| {
             plan_parameter.value(asked.fingerprint, asked.parameters, asked.environment)
         };
@@ -264,6 +267,7 @@ fn attempt(asked: &Asked, tree: &ast::Statement, held: &BTreeSet<usize>) -> Resu
         return Err(not_kept("a volatile function"));
     }
     let columns = traced_columns(&planned.plan, planned.columns.clone());
+    let hazards = planned.hazards;
     let logical = plan_parameters_as_functions(planning.optimize(planned)?)?;
     drop(planning);
     let size_bytes = size_of_plan(asked, &logical)?;
@@ -274,6 +278,7 @@ fn attempt(asked: &Asked, tree: &ast::Statement, held: &BTreeSet<usize>) -> Resu
         tables,
         joined,
         rows: Mutex::default(),
+        hazards,
         columns,
         plan_parameters: generic_plan.plan_parameters,
         logical,

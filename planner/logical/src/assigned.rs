@@ -62,7 +62,7 @@ impl Planning<'_> {
         let rows = RecordBatch::try_new(Arc::clone(&schema), vec![arrow::compute::cast(&values, &given.arrow())?])?;
         let mut value = ast::Expr::Identifier(GIVEN.into());
         if let Some(mut cast) = written
-            && let ast::Expr::Cast { expr, .. } = &mut cast
+            && let ast::Expr::Cast { expr, kind: _, data_type: _, format: _ } = &mut cast
         {
             **expr = value;
             value = cast;

@@ -152,9 +152,16 @@ fn refusal(expr: &Expr) -> Option<SqlError> {
         Expr::Subquery(_)
         | Expr::Exists { .. }
         | Expr::InSubquery { .. }
-        | Expr::Function(ast::Function { args: FunctionArguments::Subquery(_), .. }) => {
-            invalid("Subqueries are not supported.")
-        }
+        | Expr::Function(ast::Function {
+            args: FunctionArguments::Subquery(_),
+            name: _,
+            uses_odbc_syntax: _,
+            parameters: _,
+            within_group: _,
+            filter: _,
+            null_treatment: _,
+            over: _,
+        }) => invalid("Subqueries are not supported."),
         Expr::GroupingSets(_) | Expr::Rollup(_) | Expr::Cube(_) => invalid("Grouping sets are not supported."),
         Expr::Value(value) if matches!(value.value, Value::Placeholder(_)) => invalid("Parameters are not supported."),
         _ => return None,
@@ -174,9 +181,21 @@ fn gather(from: &ast::TableWithJoins, is_optional: bool, found: &mut Vec<Joined>
 
 fn gather_factor(factor: &TableFactor, is_optional: bool, found: &mut Vec<Joined>) -> Result<(), SqlError> {
     match factor {
-        TableFactor::Table { name, alias, args: None, with_hints, .. }
-            if with_hints.is_empty() && alias.as_ref().is_none_or(|of| of.columns.is_empty()) =>
-        {
+        TableFactor::Table {
+            name,
+            alias,
+            args: None,
+            with_hints,
+            sample,
+            version: _,
+            with_ordinality: _,
+            partitions: _,
+            json_path: _,
+            index_hints: _,
+        } if with_hints.is_empty() && alias.as_ref().is_none_or(|of| of.columns.is_empty()) => {
+            if sample.is_some() {
+                return Err(invalid("TABLESAMPLE is not supported."));
+            }
             let name = object_name(name)?;
             let alias = alias.as_ref().map_or_else(|| name.name.clone(), |alias| identifier(&alias.name));
             found.push(Joined { name, alias, is_optional });
@@ -191,7 +210,19 @@ fn gather_factor(factor: &TableFactor, is_optional: bool, found: &mut Vec<Joined
 
 /// The time argument, if the expression is a call of `time_bucket`.
 fn bucketed_time(expr: &Expr) -> Option<&Expr> {
-    let Expr::Function(ast::Function { name, args: FunctionArguments::List(list), .. }) = expr else { return None };
+    let Expr::Function(ast::Function {
+        name,
+        args: FunctionArguments::List(list),
+        uses_odbc_syntax: _,
+        parameters: _,
+        within_group: _,
+        filter: _,
+        null_treatment: _,
+        over: _,
+    }) = expr
+    else {
+        return None;
+    };
     function_name(name).filter(|name| name == "time_bucket")?;
     let named = list.args.iter().find(|arg| argument_name(arg).as_deref() == Some("ts"));
     named.or(list.args.get(1)).and_then(argument_expr).map(bare)
@@ -207,14 +238,14 @@ fn is_column(expr: &Expr, of: &Joined, column: &str) -> bool {
 
 fn expr_of(item: &SelectItem) -> Option<&Expr> {
     match item {
-        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(bare(expr)),
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, alias: _ } => Some(bare(expr)),
         _ => None,
     }
 }
 
 fn name_of(item: &SelectItem) -> Option<String> {
     match item {
-        SelectItem::ExprWithAlias { alias: name, .. } | SelectItem::UnnamedExpr(Expr::Identifier(name)) => {
+        SelectItem::ExprWithAlias { alias: name, expr: _ } | SelectItem::UnnamedExpr(Expr::Identifier(name)) => {
             Some(identifier(name))
         }
         SelectItem::UnnamedExpr(Expr::CompoundIdentifier(parts)) => parts.last().map(identifier),

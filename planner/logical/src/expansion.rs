@@ -122,7 +122,7 @@ pub(crate) fn check_casts(plan: &LogicalPlan) -> Result<()> {
     Ok(())
 }
 
-fn too_complex(detail: String) -> DataFusionError {
+pub(crate) fn too_complex(detail: String) -> DataFusionError {
     external(SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex").with_detail(detail))
 }
 

@@ -373,7 +373,10 @@ impl VisitorMut for Lift<'_> {
         let (assignments, condition) = match statement {
             ast::Statement::Update(update) => (update.assignments.as_mut_slice(), &mut update.selection),
             ast::Statement::Delete(delete) => (Default::default(), &mut delete.selection),
-            ast::Statement::Insert(ast::Insert { on: Some(ast::OnInsert::OnConflict(conflict)), .. }) => {
+            ast::Statement::Insert(insert) => {
+                let Some(ast::OnInsert::OnConflict(conflict)) = &mut insert.on else {
+                    return ControlFlow::Continue(());
+                };
                 let ast::OnConflictAction::DoUpdate(update) = &mut conflict.action else {
                     return ControlFlow::Continue(());
                 };
@@ -429,11 +432,11 @@ impl Lift<'_> {
                     ControlFlow::Continue(())
                 }
             }
-            ast::Expr::Between { expr, low, high, .. } if self.is_column(expr) => {
+            ast::Expr::Between { expr, low, high, negated: _ } if self.is_column(expr) => {
                 self.operand(low)?;
                 self.operand(high)
             }
-            ast::Expr::InList { expr, list, .. } if self.is_column(expr) => {
+            ast::Expr::InList { expr, list, negated: _ } if self.is_column(expr) => {
                 // In a list that also has values of other types, a text is read as the common type of all. So it stays
                 // a constant.
                 let alike = list.iter().all(is_text) || !list.iter().any(is_text);
@@ -450,12 +453,19 @@ impl Lift<'_> {
             _ => false,
         };
         match expr {
-            ast::Expr::Function(ast::Function { args: ast::FunctionArguments::List(list), .. }) => {
-                list.args.iter().any(has_column)
-            }
-            ast::Expr::Cast { expr: inner, .. }
-            | ast::Expr::Extract { expr: inner, .. }
-            | ast::Expr::AtTimeZone { timestamp: inner, .. } => self.is_column(inner),
+            ast::Expr::Function(ast::Function {
+                args: ast::FunctionArguments::List(list),
+                name: _,
+                uses_odbc_syntax: _,
+                parameters: _,
+                within_group: _,
+                filter: _,
+                null_treatment: _,
+                over: _,
+            }) => list.args.iter().any(has_column),
+            ast::Expr::Cast { expr: inner, kind: _, data_type: _, format: _ }
+            | ast::Expr::Extract { expr: inner, field: _, syntax: _ }
+            | ast::Expr::AtTimeZone { timestamp: inner, time_zone: _ } => self.is_column(inner),
             ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) => {
                 self.variables.as_ref().is_none_or(|variables| {
                     let is_variable =
@@ -499,7 +509,7 @@ impl Lift<'_> {
             ast::Expr::UnaryOp { op: UnaryOperator::Minus, expr: inner } if is_number(inner) => {
                 return self.operand(inner);
             }
-            ast::Expr::Value(ValueWithSpan { value: Value::Placeholder(name), .. }) => {
+            ast::Expr::Value(ValueWithSpan { value: Value::Placeholder(name), span: _ }) => {
                 if let Some(number) = name.strip_prefix('$').and_then(|digits| digits.parse().ok()) {
                     *self.uses.entry(number).or_default() += 1;
                 }
@@ -541,7 +551,7 @@ fn is_text(expr: &ast::Expr) -> bool {
 }
 
 fn is_number(expr: &ast::Expr) -> bool {
-    matches!(expr, ast::Expr::Value(ValueWithSpan { value: Value::Number(..), .. }))
+    matches!(expr, ast::Expr::Value(ValueWithSpan { value: Value::Number(..), span: _ }))
 }
 
 /// The constant in an operand, and the type that it is cast to, if any.
@@ -567,7 +577,7 @@ fn constant_of(expr: &ast::Expr) -> Option<(&ValueWithSpan, Option<SqlType>)> {
                     Some((value, Some(plain_type(data_type)?)))
                 }
                 // Only the digits of a whole number mean the same as a text.
-                ast::Expr::Value(value @ ValueWithSpan { value: Value::Number(digits, false), .. }) => {
+                ast::Expr::Value(value @ ValueWithSpan { value: Value::Number(digits, false), span: _ }) => {
                     let is_whole = digits.bytes().all(|digit| digit.is_ascii_digit());
                     Some((
                         value,

@@ -19,7 +19,9 @@ mod infinities;
 mod calls;
 mod choices;
 mod aggregates;
+mod subplans;
 mod subqueries;
+mod lazy;
 mod expressions;
 mod sets;
 mod windows;
@@ -35,7 +37,7 @@ mod select;
 mod outputs;
 mod writes;
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -56,6 +58,7 @@ use self::infinities::InfiniteTimes;
 pub(crate) use self::kernels::derive;
 pub(crate) use self::value::Value;
 use crate::generic_plan::GenericPlanBuilder;
+use crate::passes::SpecialCalls;
 use crate::relations::Relations;
 use crate::spool::StoredRows;
 
@@ -93,8 +96,17 @@ pub(crate) struct Lowering<'a> {
     /// The number of relations so far, with all copies of CTEs and views.
     relations: usize,
     pub has_subqueries: bool,
-    /// Whether any plan so far names an outer column.
-    has_outer_columns: Cell<bool>,
+    /// The outer columns that plans have named so far, each with the depth at which it is a plain column.
+    outer_depths: RefCell<HashMap<Column, usize>>,
+    /// The number of subqueries in expressions around the expression at hand.
+    subquery_depth: usize,
+    /// The number of recursive terms around the expression at hand.
+    recursion_depth: usize,
+    is_lazy: bool,
+    /// Whether a lazy plan would differ in a way that the operators of this one do not show.
+    is_speculative: bool,
+    /// Whether a call has side effects, or runs a routine.
+    has_effects: bool,
     /// Whether a function waits for other nodes or sessions.
     pub has_awaited_calls: bool,
     /// Whether the statement itself calls `setseed`.
@@ -123,6 +135,8 @@ struct Frame {
     sets: HashMap<usize, Value>,
     /// Whether the expression at hand gives a column its value.
     is_in_target: bool,
+    /// Whether the expression at hand is a LIMIT or an OFFSET.
+    is_in_limit: bool,
     /// The last subquery that stands for a row, and its depth. The binder repeats it for each field.
     row_subquery: Option<(Arc<tree::Query>, usize, Value)>,
     ctes: Vec<CteRows>,
@@ -149,13 +163,22 @@ impl<'a> Lowering<'a> {
             names: 0,
             relations: 0,
             has_subqueries: false,
-            has_outer_columns: Cell::new(false),
+            outer_depths: RefCell::default(),
+            subquery_depth: 0,
+            recursion_depth: 0,
+            is_lazy: statement.environment.evaluation.get().is_lazy,
+            is_speculative: false,
+            has_effects: false,
             has_awaited_calls: false,
             has_seed: false,
             interleaved: Vec::new(),
             height: 0,
             infinite_times: InfiniteTimes::default(),
         }
+    }
+
+    pub(crate) fn special_calls(&self) -> SpecialCalls {
+        SpecialCalls { are_awaited: self.has_awaited_calls, need_single_rows: !self.interleaved.is_empty() }
     }
 
     fn catalog(&self) -> &dyn Relations {
@@ -188,9 +211,9 @@ impl<'a> Lowering<'a> {
         if frame.depth == self.depth {
             return Ok(value.clone());
         }
-        self.has_outer_columns.set(true);
         let outer = value.expr.clone().transform_up(|expr| match expr {
             Expr::Column(column) => {
+                self.outer_depths.borrow_mut().insert(column.clone(), frame.depth);
                 let field =
                     Field::new(&column.name, self.columns.get(&column).cloned().unwrap_or(DataType::Null), true);
                 Ok(Transformed::yes(Expr::OuterReferenceColumn(Arc::new(field), column)))
@@ -202,7 +225,7 @@ impl<'a> Lowering<'a> {
 
     /// A search at each level of a long chain of CTEs would take quadratic time.
     fn names_outer_columns(&self, plan: &LogicalPlan) -> bool {
-        self.has_outer_columns.get() && !plan.all_out_ref_exprs().is_empty()
+        !self.outer_depths.borrow().is_empty() && !plan.all_out_ref_exprs().is_empty()
     }
 
     /// A name that no other column has. EXPLAIN shows its first part.

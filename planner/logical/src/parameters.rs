@@ -22,7 +22,7 @@ pub(crate) fn parameter_uses(query: &impl ast::Visit) -> BTreeMap<usize, usize> 
 
 fn parameter(expr: &Expr) -> Option<usize> {
     match expr {
-        Expr::Value(ValueWithSpan { value: Value::Placeholder(name), .. }) => name.strip_prefix('$')?.parse().ok(),
+        Expr::Value(ValueWithSpan { value: Value::Placeholder(name), span: _ }) => name.strip_prefix('$')?.parse().ok(),
         _ => None,
     }
 }

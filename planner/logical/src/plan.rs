@@ -8,12 +8,12 @@ use arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan};
-use datafusion::optimizer::{Analyzer, AnalyzerRule};
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::evaluation::PlanHazards;
 use meridian_planner_base::outcome::OutputColumn;
-use meridian_planner_base::supervision::{checkpoint, interruptible};
+use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::{Binder, Clause, Given, Parameter, Parameters, Purpose};
 use meridian_planner_binder::catalog::TargetCatalog;
 use meridian_planner_binder::registry::{self, Implementation};
@@ -27,23 +27,17 @@ use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
 use meridian_proto::schema::Column;
 use sqlparser::ast;
 
-use crate::expansion::{check_casts, check_size};
+use crate::expansion::check_size;
 use crate::functions::{session, simplified};
 use crate::generic_plan::GenericPlanBuilder;
 use crate::lower::{Lowering, Statement};
 use crate::names::Names;
+use crate::passes::{SpecialCalls, join_subqueries, optimize};
 use crate::relations::Relations;
-use crate::rules::awaited_sorts::project_awaited_keys;
-use crate::rules::decorrelate::Decorrelate;
-use crate::rules::effects::{blocking, obey_conditions};
-use crate::rules::guards::{guard, guard_plan};
-use crate::rules::lateral_sets::LateralSets;
-use crate::rules::long_lists::{halve_long_lists, without_long_lists};
-use crate::rules::nested_cases::{split_cases, split_cases_of_plan};
-use crate::rules::null_keys::with_null_keys;
-use crate::rules::row_by_row::split_batches;
-use crate::rules::serial_unions::order_unions;
-use crate::rules::subqueries::SingleRows;
+use crate::rules::effects::blocking;
+use crate::rules::guards::guard;
+use crate::rules::nested_cases::split_cases;
+use crate::rules::sorted_inputs::with_deferred_errors;
 
 /// The planner of one statement.
 pub struct Planning<'a> {
@@ -62,8 +56,8 @@ pub struct Planned {
     pub columns: Vec<OutputColumn>,
     /// Whether the query has row locks, which only the plans of a bound statement take.
     pub locks_rows: bool,
-    has_awaited_calls: bool,
-    needs_single_rows: bool,
+    pub hazards: PlanHazards,
+    calls: SpecialCalls,
 }
 
 /// An expression over single rows, ready to be compiled.
@@ -224,33 +218,19 @@ impl<'a> Planning<'a> {
         lowering: &Lowering<'_>,
     ) -> Result<Planned, SqlError> {
         check_size(&plan)?;
-        if lowering.has_subqueries {
-            let has_as_of_joins = ["meridian.enable_leaves", "meridian.enable_join_pushdown"]
-                .iter()
-                .all(|name| self.environment.settings().is_on(name));
-            let rules: Vec<Arc<dyn AnalyzerRule + Send + Sync>> =
-                vec![Arc::new(LateralSets), Arc::new(SingleRows), Arc::new(Decorrelate { has_as_of_joins })];
-            let options = self.base.config_options();
-            plan = Analyzer::with_rules(rules).execute_and_check(plan, options, |_, _| checkpoint())?;
+        let hazards = lowering.hazards(&plan)?;
+        self.environment.evaluation.note(hazards);
+        if hazards.fails_in_batches && self.environment.evaluation.get().stops_early {
+            plan = with_deferred_errors(plan)?;
         }
-        Ok(Planned {
-            plan,
-            columns,
-            locks_rows: false,
-            has_awaited_calls: lowering.has_awaited_calls,
-            needs_single_rows: !lowering.interleaved.is_empty(),
-        })
+        if lowering.has_subqueries {
+            plan = join_subqueries(plan, self.base, &self.environment)?;
+        }
+        Ok(Planned { plan, columns, locks_rows: false, hazards, calls: lowering.special_calls() })
     }
 
     pub fn optimize(&self, planned: Planned) -> Result<LogicalPlan, SqlError> {
-        let optimize = |plan| self.base.optimizer().optimize(plan, self.base, |_, _| {});
-        let plan = interruptible(|| Ok(without_long_lists(planned.plan, optimize)?))?;
-        check_casts(&plan)?;
-        let plan = order_unions(project_awaited_keys(with_null_keys(plan, self.base)?)?)?;
-        let plan = if planned.needs_single_rows { split_batches(plan)? } else { plan };
-        let plan = halve_long_lists(guard_plan(plan)?)?;
-        let plan = interruptible(|| Ok(split_cases_of_plan(plan, self.base)?))?;
-        Ok(if planned.has_awaited_calls { obey_conditions(plan)? } else { plan })
+        optimize(planned.plan, self.base, planned.calls)
     }
 
     /// Plans an expression over single rows of `schema`. It is not simplified, so all its calls can still be seen.

@@ -15,6 +15,7 @@ use meridian_proto::object::View;
 use sqlparser::ast;
 
 use crate::functions::identifiers::Objects;
+use crate::subplan::SubplanRunner;
 
 /// Looks up tables and functions for a statement.
 pub trait Relations: Send + Sync {
@@ -55,6 +56,11 @@ pub trait Relations: Send + Sync {
     fn objects(&self) -> Arc<dyn Objects>;
 
     fn enums(&self) -> Enums;
+
+    /// `None` if the plan belongs to no session, as a cached one does.
+    fn subplan_runner(&self) -> Option<Arc<dyn SubplanRunner>> {
+        None
+    }
 }
 
 #[derive(Clone, Debug, Default)]

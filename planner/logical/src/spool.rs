@@ -90,6 +90,10 @@ impl SpooledRows {
         Ok(Self { schema, scan: Arc::new(scan.with_body_statistics(Arc::new(statistics))) })
     }
 
+    pub(crate) fn read(&self, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        self.scan.execute(0, context)
+    }
+
     fn plan_scan(
         &self,
         _state: &dyn Session,

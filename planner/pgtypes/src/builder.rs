@@ -22,7 +22,7 @@ use meridian_proto::types::{RecordField, RecordType};
 
 use crate::calendar::{
     DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY, DAYS_MIN, TIMESTAMP_INFINITY, TIMESTAMP_MAX_US, TIMESTAMP_MIN_US,
-    TIMESTAMP_NEG_INFINITY,
+    TIMESTAMP_NEG_INFINITY, interval_of,
 };
 use crate::datetime::{self, DayCache};
 use crate::encoder::pack;
@@ -544,10 +544,9 @@ fn time_of_binary(us: i64) -> Result<i64, ValueError> {
 /// Reads an interval: microseconds, days and months.
 fn interval_of_binary(bytes: [u8; 16]) -> Result<IntervalMonthDayNano, ValueError> {
     let value = u128::from_be_bytes(bytes);
-    let nanoseconds = ((value >> 64) as i64).checked_mul(1000);
     let (days, months) = ((value >> 32) as i32, value as i32);
     let out_of_range = || ValueError::new(DATETIME_FIELD_OVERFLOW, "interval out of range");
-    Ok(IntervalMonthDayNano::new(months, days, nanoseconds.ok_or_else(out_of_range)?))
+    interval_of(months, days, (value >> 64) as i64).ok_or_else(out_of_range)
 }
 
 /// Reads one value in text form, as an array of length 1.

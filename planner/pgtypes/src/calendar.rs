@@ -1,6 +1,7 @@
 //! The proleptic Gregorian calendar as in PostgreSQL, in days and microseconds since 1970-01-01, and the range of each
 //! date and time type. Year 0 is 1 BC.
 
+use arrow::datatypes::IntervalMonthDayNano;
 pub use meridian_proto::calendar::{date_of, days_of, is_leap_year, month_days, weekday};
 use meridian_proto::time::US_PER_DAY;
 
@@ -23,3 +24,12 @@ pub const DATE_DAYS_MAX: i64 = 2_147_483_494 - 2_440_588 - 1;
 pub const TIMESTAMP_MIN_US: i64 = DAYS_MIN * US_PER_DAY;
 /// The last timestamp, in January 294247. PostgreSQL's range extends to the year 294276, since it counts from 2000.
 pub const TIMESTAMP_MAX_US: i64 = TIMESTAMP_INFINITY - 1;
+
+/// Arrow's nanoseconds hold 292 years. The whole days of a longer time become days, which gives an equal interval.
+pub(crate) fn interval_of(months: i32, days: i32, us: i64) -> Option<IntervalMonthDayNano> {
+    if let Some(nanoseconds) = us.checked_mul(1000) {
+        return Some(IntervalMonthDayNano::new(months, days, nanoseconds));
+    }
+    let days = days.checked_add((us / US_PER_DAY).try_into().ok()?)?;
+    Some(IntervalMonthDayNano::new(months, days, us % US_PER_DAY * 1000))
+}

@@ -79,6 +79,7 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> Facts {
         "SortPreservingMergeExec" => Facts { texts: Texts::Short, ..PLAIN.titled("Merge Append") },
         "StagedExec" => HEAVY,
         "StreamingTableExec" => PLAIN.titled("Catalog Scan").silent(),
+        "SubplanScanExec" => HEAVY.titled("Subplan Scan").silent(),
         "InterleaveExec" | "UnionExec" => PLAIN.titled("Append"),
         "UnnestExec" => HEAVY.titled("ProjectSet").silent(),
         "BoundedWindowAggExec" | "WindowAggExec" => BUFFERING.titled("WindowAgg").pushed("window"),

@@ -11,6 +11,7 @@ use meridian_planner_binder::types;
 use meridian_planner_catalog::routines::datum::{Datum, Type};
 use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::routines::program::{Source, Sql};
+use meridian_planner_syntax::statement::Statement;
 use meridian_proto::SqlType;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{CARDINALITY_VIOLATION, NULL_VALUE_NOT_ALLOWED};
@@ -29,6 +30,20 @@ impl RoutineInterpreter<'_> {
     pub(crate) async fn run_sql(&mut self, frame: &CallFrame, sql: &Sql) -> Result<ResultRows, SqlError> {
         let runnable = self.runnable(frame, sql)?;
         self.run(runnable).await
+    }
+
+    /// Like [`Self::run_sql`], but a query ends after `count` rows.
+    pub(crate) async fn first_rows(
+        &mut self,
+        frame: &CallFrame,
+        sql: &Sql,
+        count: usize,
+    ) -> Result<ResultRows, SqlError> {
+        let runnable = self.runnable(frame, sql)?;
+        let [statement @ Statement::Query(_)] = &*runnable.statements else { return self.run(runnable).await };
+        let query = NestedStatement { statement, text: &runnable.text, variables: &runnable.variables };
+        let outcome = with_stack(self.executor.execute(query)).await?;
+        self.collect_up_to(outcome, count).await
     }
 
     pub(crate) async fn run_source(&mut self, frame: &CallFrame, source: &Source) -> Result<ResultRows, SqlError> {
@@ -78,6 +93,10 @@ impl RoutineInterpreter<'_> {
 
     /// Reads all rows of a statement, within the memory of statements.
     pub async fn collect(&mut self, outcome: Outcome) -> Result<ResultRows, SqlError> {
+        self.collect_up_to(outcome, usize::MAX).await
+    }
+
+    async fn collect_up_to(&mut self, outcome: Outcome, mut missing: usize) -> Result<ResultRows, SqlError> {
         let (described, schema, mut rows, tag) = match outcome {
             Outcome::Rows { columns, schema, rows, tag } => (columns, schema, rows, tag),
             Outcome::Done { tag } => {
@@ -88,7 +107,11 @@ impl RoutineInterpreter<'_> {
         };
         let memory = self.executor.memory();
         let mut batches = Vec::new();
-        while let Some(batch) = rows.try_next().await? {
+        while missing > 0
+            && let Some(batch) = rows.try_next().await?
+        {
+            let batch = if batch.num_rows() > missing { batch.slice(0, missing) } else { batch };
+            missing -= batch.num_rows();
             memory.try_grow(batch_bytes(&batch))?;
             batches.push(batch);
         }

@@ -384,7 +384,11 @@ impl RoutineInterpreter<'_> {
         source: &Source,
         into: Option<&Destination>,
     ) -> Result<(), SqlError> {
-        let (rows, is_static) = (self.run_source(frame, source).await?, matches!(source, Source::Static(_)));
+        let is_static = matches!(source, Source::Static(_));
+        let rows = match (source, into) {
+            (Source::Static(sql), Some(into)) => self.first_rows(frame, sql, 1 + usize::from(into.is_strict)).await?,
+            _ => self.run_source(frame, source).await?,
+        };
         note_count(frame, &rows, is_static && rows.tag.ends_with(|last: char| last.is_ascii_digit()));
         let Some(into) = into else {
             let unused = || {

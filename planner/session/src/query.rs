@@ -1,5 +1,6 @@
 //! SELECT. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
 
+mod lazy;
 pub(crate) mod cursors;
 pub(crate) mod columns;
 pub(crate) mod explain;
@@ -10,7 +11,7 @@ use arrow::array::RecordBatch;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
-use futures::{StreamExt, stream};
+use futures::StreamExt;
 use meridian_client::cluster::CatalogView;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
@@ -35,7 +36,7 @@ use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SERIALIZATION_FAILURE, SYNTAX_ERROR};
+use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SYNTAX_ERROR};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -79,6 +80,7 @@ impl Session {
             format,
             transaction_us,
             statement_us,
+            evaluation: self.evaluation.clone(),
             variables: self.code.variables(),
         })
     }
@@ -255,14 +257,8 @@ impl Session {
             return Box::pin(self.dml().run_query(query, parameters, cancel)).await;
         }
         let schema = plan.schema();
-        let mut rows = self.start_plan(plan, None, cancel).await?.fuse();
-        match rows.next().await {
-            // A chunk was dropped or a table altered under the query. It can run again until it has returned rows.
-            Some(Err(error)) if error.sqlstate == SERIALIZATION_FAILURE => Err(error),
-            first => {
-                Ok(Outcome::Rows { columns, schema, rows: stream::iter(first).chain(rows).boxed(), tag: "SELECT" })
-            }
-        }
+        let rows = self.start_plan(plan, None, cancel).await?;
+        Ok(Outcome::Rows { columns, schema, rows: self.first_rows(rows).await?, tag: "SELECT" })
     }
 
     /// Executes CALL: runs the query that calls the procedure, and discards its rows.
@@ -351,7 +347,7 @@ impl Session {
     }
 
     pub(crate) fn keeps_plans(&self) -> bool {
-        self.settings().is_on("meridian.enable_plan_cache")
+        self.settings().is_on("meridian.enable_plan_cache") && self.evaluation.is_eager()
     }
 
     /// Plans a query from the cache; `None` if the cache has no plan for it. After an error the query may still be

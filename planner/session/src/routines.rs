@@ -6,6 +6,7 @@
 mod state;
 mod executor;
 mod host;
+mod subplans;
 mod distributed;
 mod invoke;
 mod hypertable_calls;

@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use meridian_pgtypes::{Encoding, Format};
 use meridian_planner_base::activity::{Kept, KeptKind, Link, Present};
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::evaluation::SharedEvaluation;
 use meridian_planner_base::outcome::{Notice, Notices, Outcome, OutputColumn};
 use meridian_planner_base::panics::caught;
 use meridian_planner_base::role_memory::limit_kib;
@@ -95,6 +96,7 @@ pub struct Session {
     pub(crate) privileged_reads: Arc<AtomicU64>,
     /// Start of the running statement in microseconds. It lasts over all its attempts.
     pub(crate) ticket: u64,
+    pub(crate) evaluation: SharedEvaluation,
     /// Whether the last ON CONFLICT has met no stored row. The next one is then tried as a plain insert.
     pub(crate) has_free_upsert_keys: bool,
     pub(crate) code: Code,
@@ -155,6 +157,7 @@ impl Session {
             watched: Watched::default(),
             privileged_reads: Arc::default(),
             ticket: 0,
+            evaluation: SharedEvaluation::default(),
             has_free_upsert_keys: false,
             actor: Mutex::default(),
         }

@@ -3,7 +3,7 @@
 //! still doubles there is a limit of steps that no sensible statement reaches.
 
 use std::any::TypeId;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
 use meridian_planner_base::supervision::checkpoint;
 use sqlparser::ast::{BinaryOperator, CastKind, ColumnOption, DataType, Expr, TimezoneInfo, UnaryOperator, Value};
@@ -22,6 +22,7 @@ const STEPS_PER_TOKEN: usize = 16;
 const STEPS_MIN: usize = 50_000;
 /// Constants after IN from which the fast path is worth a copy of the left side.
 const LONG_LIST_MIN: usize = 8;
+const USUAL_OPERAND: u8 = u8::MAX;
 /// The prefix of the first bound of BETWEEN SYMMETRIC.
 pub const SYMMETRIC: &str = "SYMMETRIC";
 
@@ -30,13 +31,20 @@ pub(crate) struct Postgres {
     like: PostgreSqlDialect,
     origin: TextOrigin,
     steps_left: AtomicUsize,
+    /// How the next operand is read: a precedence, or `USUAL_OPERAND`.
+    next_operand: AtomicU8,
 }
 
 impl Postgres {
     /// The dialect for a text of `tokens` tokens, which set its limit of steps.
     pub(crate) fn for_tokens(tokens: usize) -> Self {
         let steps = STEPS_MIN.max(tokens.saturating_mul(STEPS_PER_TOKEN));
-        Self { like: PostgreSqlDialect {}, origin: TextOrigin::Client, steps_left: AtomicUsize::new(steps) }
+        Self {
+            like: PostgreSqlDialect {},
+            origin: TextOrigin::Client,
+            steps_left: AtomicUsize::new(steps),
+            next_operand: AtomicU8::new(USUAL_OPERAND),
+        }
     }
 
     pub(crate) fn with_origin(self, origin: TextOrigin) -> Self {
@@ -60,6 +68,12 @@ impl Postgres {
         parser.advance_token();
         let operand = parser.parse_subexpr(self.prec_value(precedence));
         Some(operand.map(|expr| Expr::UnaryOp { op, expr: Box::new(expr) }))
+    }
+
+    /// Leaves an operator to sqlparser, which need not copy its left side. Only the right side is read here.
+    fn delegate(&self, operand_precedence: u8) -> Option<Result<Expr, ParserError>> {
+        self.next_operand.store(operand_precedence, Ordering::Relaxed);
+        None
     }
 
     fn take_step(&self) -> bool {
@@ -120,19 +134,19 @@ fn eat_list_after_subquery(parser: &mut Parser) -> Option<bool> {
     Some(negated)
 }
 
-/// The operator for patterns that comes next. sqlparser lets it bind as loosely as `=`.
-fn match_operator(parser: &Parser) -> Option<BinaryOperator> {
-    Some(match parser.peek_token_ref().token {
-        Token::Tilde => BinaryOperator::PGRegexMatch,
-        Token::TildeAsterisk => BinaryOperator::PGRegexIMatch,
-        Token::ExclamationMarkTilde => BinaryOperator::PGRegexNotMatch,
-        Token::ExclamationMarkTildeAsterisk => BinaryOperator::PGRegexNotIMatch,
-        Token::DoubleTilde => BinaryOperator::PGLikeMatch,
-        Token::DoubleTildeAsterisk => BinaryOperator::PGILikeMatch,
-        Token::ExclamationMarkDoubleTilde => BinaryOperator::PGNotLikeMatch,
-        Token::ExclamationMarkDoubleTildeAsterisk => BinaryOperator::PGNotILikeMatch,
-        _ => return None,
-    })
+/// Whether an operator for patterns comes next. sqlparser lets it bind as loosely as `=`.
+fn is_match_operator(parser: &Parser) -> bool {
+    matches!(
+        parser.peek_token_ref().token,
+        Token::Tilde
+            | Token::TildeAsterisk
+            | Token::ExclamationMarkTilde
+            | Token::ExclamationMarkTildeAsterisk
+            | Token::DoubleTilde
+            | Token::DoubleTildeAsterisk
+            | Token::ExclamationMarkDoubleTilde
+            | Token::ExclamationMarkDoubleTildeAsterisk
+    )
 }
 
 /// Methods that are delegated to sqlparser's dialect for PostgreSQL.
@@ -154,6 +168,10 @@ impl Dialect for Postgres {
         if !self.take_step() {
             return Some(Err(ParserError::RecursionLimitExceeded));
         }
+        let precedence = self.next_operand.swap(USUAL_OPERAND, Ordering::Relaxed);
+        if precedence != USUAL_OPERAND {
+            return Some(parser.parse_subexpr(precedence));
+        }
         if let Some(bound) = self.first_bound(parser) {
             return Some(bound);
         }
@@ -171,14 +189,14 @@ impl Dialect for Postgres {
             Some(Ok(self.prec_value(Precedence::Is)))
         } else if is_bare_label(parser, parser.index()) {
             Some(Ok(self.prec_unknown()))
-        } else if match_operator(parser).is_some() {
+        } else if is_match_operator(parser) {
             Some(Ok(self.prec_value(Precedence::PgOther)))
         } else {
             self.like.get_next_precedence(parser)
         }
     }
 
-    /// Parses the operators that sqlparser lacks. Each copies its left side, which takes quadratic time in a nest.
+    /// Parses the operators that sqlparser lacks. Each copies its left side, unless it is delegated.
     fn parse_infix(&self, parser: &mut Parser, left: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
         if let Some(list) = list_of_constants(parser, left) {
             return Some(Ok(list));
@@ -191,18 +209,15 @@ impl Dialect for Postgres {
             let collated = |collation| Expr::Collate { expr: Box::new(left.clone()), collation };
             return Some(parser.parse_object_name(false).map(collated));
         }
+        if is_comparison_with_array(parser) {
+            return self.delegate(self.prec_unknown());
+        }
         if let Some(operator) = quantified_operator(parser) {
             return Some(quantified(parser, left, operator));
         }
-        if let Some(op) = match_operator(parser) {
-            parser.advance_token();
+        if is_match_operator(parser) {
             // Released versions take `s ~ a || b` for a match with both parts, which PostgreSQL refuses as a condition.
-            let pattern = parser.parse_subexpr(self.prec_value(Precedence::Like));
-            return Some(pattern.map(|right| Expr::BinaryOp {
-                left: Box::new(left.clone()),
-                op,
-                right: Box::new(right),
-            }));
+            return self.delegate(self.prec_value(Precedence::Like));
         }
         if let Some(negated) = eat_list_after_subquery(parser) {
             let list = parser.parse_comma_separated(Parser::parse_expr);
@@ -276,6 +291,15 @@ impl Dialect for Postgres {
     }
 }
 
+/// Whether a form such as `= ANY (array)` comes next.
+fn is_comparison_with_array(parser: &Parser) -> bool {
+    use Token::{Eq, Gt, GtEq, LParen, Lt, LtEq, Neq};
+    matches!(parser.peek_token_ref().token, Eq | Neq | Lt | LtEq | Gt | GtEq)
+        && matches!(keyword_at(parser, 1), Keyword::ANY | Keyword::SOME | Keyword::ALL)
+        && parser.peek_nth_token_ref(2).token == LParen
+        && !matches!(keyword_at(parser, 3), Keyword::SELECT | Keyword::WITH | Keyword::VALUES)
+}
+
 /// The operator that comes next, if ANY, SOME or ALL follows it. sqlparser allows only a few operators there.
 fn quantified_operator(parser: &mut Parser) -> Option<BinaryOperator> {
     // pg_dump and psql write `OPERATOR(pg_catalog.=)`.
@@ -302,9 +326,6 @@ fn quantified_operator(parser: &mut Parser) -> Option<BinaryOperator> {
             BinaryOperator::Custom(Some(other.to_string()).filter(is_operator)?)
         }
     };
-    if !is_qualified && !matches!(operator, BinaryOperator::Custom(_)) && keyword_at(parser, 3) == Keyword::ARRAY {
-        return None;
-    }
     (0..length).for_each(|_| parser.advance_token());
     Some(operator)
 }
@@ -415,6 +436,10 @@ fn typed_literal(parser: &mut Parser) -> Option<Expr> {
 
 /// Whether the postfix operator ISNULL comes next. sqlparser would take it for the name of the column.
 fn is_isnull(parser: &Parser) -> bool {
-    let Token::Word(word) = &parser.peek_token_ref().token else { return false };
+    is_isnull_word(parser.peek_token_ref())
+}
+
+pub(crate) fn is_isnull_word(token: &TokenWithSpan) -> bool {
+    let Token::Word(word) = &token.token else { return false };
     word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull")
 }

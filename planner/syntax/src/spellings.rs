@@ -10,7 +10,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 
-use crate::dialect::Postgres;
+use crate::dialect::{Postgres, is_isnull_word};
 use crate::ignored_clauses::note_ignored;
 pub(crate) use crate::keywords::keyword;
 use crate::walk::WalkMut;
@@ -51,6 +51,15 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             | [Keyword::FOR, Keyword::KEY, Keyword::UPDATE | Keyword::SHARE] => {
                 tokens.remove(at + 1);
                 continue;
+            }
+            // The dialect reads ISNULL too, but copies its left side, which is slow in a nest.
+            [before, Keyword::NoKeyword, _]
+                if (before == Keyword::NULL || is(&tokens, at, &Token::RParen))
+                    && tokens.get(at + 1).is_some_and(is_isnull_word) =>
+            {
+                let words =
+                    ["IS", "NULL"].map(|word| TokenWithSpan::new(Token::make_keyword(word), tokens[at + 1].span));
+                tokens.splice(at + 1..at + 2, words);
             }
             [Keyword::FOR, Keyword::READ, Keyword::ONLY] => {
                 tokens.drain(at..at + 3);

@@ -14,8 +14,12 @@ use std::sync::OnceLock;
 /// Maximum number of operators and brackets on one path into an expression. Each of them may add a level to the tree,
 /// which later passes traverse recursively.
 const DEPTH_MAX: usize = 4096;
-/// Levels that a query or a join in parentheses counts as. Its operators take far more stack than those of a value.
-const QUERY_DEPTH: usize = 32;
+/// Levels that a join or a set operation in parentheses counts as. Its operators take far more stack than a value's.
+const JOIN_DEPTH: usize = 32;
+/// Levels that a SELECT in parentheses counts as. A deep nest of them is planned in pieces.
+const SELECT_DEPTH: usize = 2;
+/// Most queries within one another.
+const QUERIES_MAX: usize = 1024;
 
 const NAME_BYTES_MAX: usize = 63;
 
@@ -173,7 +177,8 @@ fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
             Token::LParen | Token::LBracket => outer.push(std::mem::take(&mut level)),
             Token::RParen | Token::RBracket if let Some(around) = outer.pop() => {
                 level = DepthBound {
-                    bracket: around.bracket.max(level.deepest + if level.has_query { QUERY_DEPTH } else { 1 }),
+                    bracket: around.bracket.max(level.deepest + level.weight()),
+                    queries: around.queries.max(level.queries + usize::from(level.has_select)),
                     ..around
                 };
                 level.operators += usize::from(token.token == Token::RBracket);
@@ -182,6 +187,10 @@ fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
         }
         level.term = level.term.max(level.operators + level.bracket);
         level.deepest = level.deepest.max(level.junctions + level.term);
+        if level.queries > QUERIES_MAX {
+            return Err(SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex")
+                .with_detail(format!("Queries nest at most {QUERIES_MAX} levels deep.")));
+        }
         if level.deepest + outer.len() > DEPTH_MAX {
             return Err(SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex")
                 .with_detail(format!("An expression chains or nests more than {DEPTH_MAX} operators.")));
@@ -195,6 +204,9 @@ fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
 struct DepthBound {
     deepest: usize,
     has_query: bool,
+    has_select: bool,
+    /// Levels of the queries within the brackets.
+    queries: usize,
     /// Number of ANDs, ORs and the like since the last comma.
     junctions: usize,
     /// Depth of the deepest term since the last comma.
@@ -206,16 +218,25 @@ struct DepthBound {
 }
 
 impl DepthBound {
+    fn weight(&self) -> usize {
+        match (self.has_select, self.has_query) {
+            (true, _) => SELECT_DEPTH,
+            (false, true) => JOIN_DEPTH,
+            (false, false) => 1,
+        }
+    }
+
     fn count(&mut self, token: &Token) {
         use sqlparser::keywords::Keyword::{
             AND, AT, COLLATE, EXCEPT, FETCH, INTERSECT, IS, JOIN, LIMIT, NOT, OFFSET, OR, SELECT, UNION, VALUES,
         };
         match token {
             Token::Comma | Token::SemiColon => {
-                *self = Self { deepest: self.deepest, has_query: self.has_query, ..Self::default() }
+                *self = Self { junctions: 0, term: 0, operators: 0, bracket: 0, ..*self }
             }
             Token::Word(word) => match word.keyword {
-                SELECT | VALUES | LIMIT | OFFSET | FETCH => self.has_query = true,
+                SELECT => self.has_select = true,
+                VALUES | LIMIT | OFFSET | FETCH => self.has_query = true,
                 UNION | EXCEPT | INTERSECT | JOIN => {
                     *self = Self { junctions: self.junctions + 2, operators: 0, bracket: 0, has_query: true, ..*self };
                 }

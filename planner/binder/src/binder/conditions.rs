@@ -13,7 +13,7 @@ use crate::casts::common_type;
 use crate::tree::{Expr, Node, Test};
 use crate::types::Type;
 
-/// Most BETWEENs around one that must copy long operands, as that of rows does.
+/// Most BETWEENs around one that must copy long operands, as that of composite values does.
 const BETWEENS_MAX: usize = 10;
 
 pub(super) fn too_deep(what: &str, most: usize) -> SqlError {
@@ -76,20 +76,36 @@ impl Binder<'_> {
         self.nesting.betweens -= 1;
         let parts = [value?, low?, high?];
         if self.nesting.betweens_begun > number && parts.iter().any(is_long) {
-            if let Some(common) = type_of_range(&parts) {
+            if is_one_range(&parts) {
                 let place = parts[0].place;
-                let [value, low, high] = parts.map(|part| self.implicit(part, &common));
-                let node = Node::Between { parts: Box::new([value?, low?, high?]), is_symmetric };
+                let node = Node::Between { parts: Box::new(self.range_operands(parts)?), is_symmetric };
                 let is_within = Expr { place, ..Expr::new(node, Type::Bool) };
                 return Ok(if is_negated { not(is_within) } else { is_within });
             }
             if self.nesting.betweens >= BETWEENS_MAX {
-                return Err(too_deep("Comparisons of rows by BETWEEN", BETWEENS_MAX));
+                return Err(too_deep("Comparisons of composite values by BETWEEN", BETWEENS_MAX));
             }
         }
         let swapped = is_symmetric.then(|| [0, 2, 1].map(|at| parts[at].clone()));
         let ranges = [parts].into_iter().chain(swapped).map(|parts| self.in_range(parts, is_negated));
         ranges.collect::<Result<_>>().map(if is_negated { and } else { or })
+    }
+
+    /// Converts the operands of [`is_one_range`] to their common type, rows field by field.
+    fn range_operands(&mut self, mut parts: [Expr; 3]) -> Result<[Expr; 3]> {
+        if let Some(common) = type_of_range(parts.each_ref()) {
+            let [value, low, high] = parts.map(|part| self.implicit(part, &common));
+            return Ok([value?, low?, high?]);
+        }
+        let types = types_of_fields(&parts).unwrap_or_default();
+        for part in &mut parts {
+            if let Node::Row { fields, .. } = &mut part.node {
+                let fields = std::mem::take(fields).into_iter().zip(&types);
+                let fields = fields.map(|(field, common)| self.implicit(field, common)).collect::<Result<_>>()?;
+                *part = self.row(fields);
+            }
+        }
+        Ok(parts)
     }
 
     fn in_range(&mut self, [value, low, high]: [Expr; 3], is_negated: bool) -> Result<Expr> {
@@ -192,8 +208,21 @@ fn quantifier_of(like: &Like<'_>) -> Option<(ast::Expr, bool)> {
     }
 }
 
+fn is_one_range(parts: &[Expr; 3]) -> bool {
+    type_of_range(parts.each_ref()).is_some() || types_of_fields(parts).is_some()
+}
+
+/// [`type_of_range`] for each field, if the value and both bounds are written as rows of one length.
+fn types_of_fields([value, low, high]: &[Expr; 3]) -> Option<Vec<Type>> {
+    let rows = [value, low, high].map(Expr::operands);
+    if !are_rows(value, low) || !are_rows(value, high) || rows.iter().any(|row| row.len() != rows[0].len()) {
+        return None;
+    }
+    (0..rows[0].len()).map(|position| type_of_range(rows.each_ref().map(|row| row[position]))).collect()
+}
+
 /// The one type in which a value can be compared with both bounds.
-fn type_of_range([value, low, high]: &[Expr; 3]) -> Option<Type> {
+fn type_of_range([value, low, high]: [&Expr; 3]) -> Option<Type> {
     let types = [compared_as(">=", value, low).ok()?, compared_as("<=", value, high).ok()?];
     common_type(&types).ok().filter(|common| !matches!(common, Type::Record(_)))
 }

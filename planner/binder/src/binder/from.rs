@@ -74,9 +74,11 @@ impl Binder<'_> {
             }
             TableFactor::Derived { lateral, subquery, alias, sample: None } => {
                 let first = if *lateral { self.level().first_visible } else { usize::MAX };
+                self.level().binds_lateral = *lateral;
                 let query = self.in_clause(Clause::FunctionInFrom, |binder| {
                     binder.seeing(first, |binder| binder.query(subquery))
                 })?;
+                self.level().binds_lateral = false;
                 self.add_relation(String::new(), alias.as_ref(), query.columns(), Source::Query(Arc::new(query)))?
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {

@@ -11,7 +11,7 @@ use sqlparser::ast;
 use super::Binder;
 use crate::output::{ColumnUse, OutputQuery, columns_of, insert_targets, is_uncorrelated, reader_of};
 use crate::statement::{BoundLock, BoundOperation, TableAccess};
-use crate::tree::{Expr, Node, Query, Relation, RowLock, RowWait, Source};
+use crate::tree::{Expr, From, JoinKind, Node, Query, Relation, RowLock, RowWait, Source};
 use crate::types::Type;
 use crate::{Result, deeper};
 
@@ -19,8 +19,8 @@ impl Binder<'_> {
     /// Returns the query that reads the result. Outside of a bound statement, the locks are only noted.
     pub(super) fn locked(&mut self, query: Query, clauses: &[ast::LockClause]) -> Result<Query> {
         // Releases have stored views with locks that cannot be taken.
-        let unlocked = self.is_in_view().then(|| query.clone());
-        let locked = with_locks(query, clauses).and_then(|query| {
+        let unlocked = self.is_in_view().then(|| Query { locks: Vec::new(), ..query.clone() });
+        let locked = with_locks(query, clauses, self.statement.is_some()).and_then(|query| {
             self.locks_rows = true;
             if self.statement.is_some() { self.lock_part(query) } else { Ok(query) }
         });
@@ -29,11 +29,20 @@ impl Binder<'_> {
 
     fn lock_part(&mut self, mut query: Query) -> Result<Query> {
         if !is_uncorrelated(&query) {
-            return Err(not_allowed("a reference to an outer query"));
+            if !self.levels.last().is_some_and(|outer| outer.takes_locks && outer.binds_lateral) {
+                return Err(not_allowed("a reference to an outer query"));
+            }
+            return check_lateral(&query).map(|()| query);
         }
         self.settle(&mut query, &|_| None)?;
         let locks = std::mem::take(&mut query.locks);
         let wait = locks.iter().map(|lock| lock.wait).max().unwrap_or(RowWait::Wait);
+        let has_outer_join = query.from.as_ref().is_some_and(has_outer_join);
+        let skips_unmatched =
+            has_outer_join && query.relations.iter().any(|relation| !lateral_locks(relation).is_empty());
+        if skips_unmatched && wait == RowWait::Skip {
+            return Err(not_allowed("SKIP LOCKED in a LATERAL subquery of an outer join"));
+        }
         let window = if wait == RowWait::Skip { take_window(&mut query) } else { None };
         let columns = query.columns();
         let mut relations = std::mem::take(&mut query.relations);
@@ -43,6 +52,7 @@ impl Binder<'_> {
             tables: Vec::new(),
             locked: Vec::new(),
             window,
+            skips_unmatched,
             is_shared: locks.iter().all(|lock| lock.is_shared),
             wait,
         };
@@ -86,8 +96,11 @@ impl Binder<'_> {
         check_lockable(query)?;
         // The marker of the whole row keeps its position.
         let mut added = vec![("row".to_owned(), Expr::new(Node::Constant(true.into()), Type::Bool))];
+        let chosen = std::mem::take(&mut query.locks);
         for (index, inner) in query.relations.iter_mut().enumerate() {
-            added.extend(deeper(|| self.stored_columns(index, inner, &views, lock))?);
+            if chosen.is_empty() || chosen.iter().any(|lock| lock.relation == index) {
+                added.extend(deeper(|| self.stored_columns(index, inner, &views, lock))?);
+            }
         }
         let width = relation.columns.len();
         relation.has_marker = false;
@@ -97,8 +110,35 @@ impl Binder<'_> {
     }
 }
 
+/// A correlated subquery cannot run by itself. So the query around it locks the rows that it has got from there.
+pub(super) fn take_lateral_locks(query: &mut Query) {
+    for (relation, inner) in query.relations.iter().map(lateral_locks).enumerate() {
+        if let Some(wait) = inner.iter().map(|lock| lock.wait).max() {
+            query.locks.push(RowLock { relation, is_shared: inner.iter().all(|lock| lock.is_shared), wait });
+        }
+    }
+}
+
+fn lateral_locks(relation: &Relation) -> &[RowLock] {
+    if let Source::Query(query) = &relation.source { &query.locks } else { &[] }
+}
+
+/// Rows are skipped after the join, where no other row could take their place within a limit.
+fn check_lateral(query: &Query) -> Result<()> {
+    let is_limited = query.limit.is_some() || query.offset.is_some();
+    if is_limited && query.locks.iter().any(|lock| lock.wait == RowWait::Skip) {
+        return Err(not_allowed("SKIP LOCKED and LIMIT in a LATERAL subquery"));
+    }
+    Ok(())
+}
+
+fn has_outer_join(from: &From) -> bool {
+    let From::Join(join) = from else { return false };
+    join.kind != JoinKind::Inner || deeper(|| has_outer_join(&join.left) || has_outer_join(&join.right))
+}
+
 /// A relation that several clauses cover gets the strongest lock and the least patience.
-fn with_locks(mut query: Query, clauses: &[ast::LockClause]) -> Result<Query> {
+fn with_locks(mut query: Query, clauses: &[ast::LockClause], is_final: bool) -> Result<Query> {
     check_lockable(&query)?;
     for ast::LockClause { lock_type, of, nonblock } in clauses {
         let alias = of.as_ref().map(object_name).transpose()?.map(|name| name.name);
@@ -119,6 +159,11 @@ fn with_locks(mut query: Query, clauses: &[ast::LockClause]) -> Result<Query> {
                 Source::Functions { .. } if alias.is_some() => return Err(not_allowed("a function")),
                 Source::Values(_) => return Err(not_allowed("VALUES")),
                 _ => continue,
+            }
+            if is_final
+                && matches!(&relation.source, Source::Query(inner) if (1..inner.relations.len()).contains(&inner.locks.len()))
+            {
+                return Err(not_allowed("a LATERAL subquery that locks only some of its tables"));
             }
             match query.locks.iter_mut().find(|lock| lock.relation == index) {
                 Some(lock) => {

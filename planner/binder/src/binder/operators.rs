@@ -29,10 +29,12 @@ impl Binder<'_> {
         }
         let symbol = symbol_of(op);
         let left = self.expr(left)?;
-        let right = match (&left.node, Comparison::parse(&symbol)) {
-            (Node::Row { marker: None, .. }, Some(_)) => self.row_or_value(right)?,
-            _ => self.expr(right)?,
-        };
+        if let (Node::Row { marker: None, .. }, ast::Expr::Subquery(query)) = (&left.node, right)
+            && Comparison::parse(&symbol).is_some()
+        {
+            return self.compare_with_subquery(&symbol, left, query);
+        }
+        let right = self.expr(right)?;
         self.operate(&symbol, left, right)
     }
 

@@ -8,6 +8,7 @@ use sqlparser::ast::{self, SetExpr};
 use super::Binder;
 use super::clause::Clause;
 use super::errors::foreign_syntax;
+use super::locking::take_lateral_locks;
 use crate::Result;
 use crate::registry::Volatility;
 use crate::tree::{Expr, Node, Query, Source};
@@ -44,7 +45,8 @@ impl Binder<'_> {
         {
             (body, clauses) = (&inner.body, both);
         }
-        let query = self.in_level(|binder| {
+        let mut query = self.in_level(|binder| {
+            binder.level().takes_locks = true;
             clauses.with.map(|with| binder.with(with)).transpose()?;
             match body {
                 SetExpr::Select(select) => binder.select(select, clause)?,
@@ -72,7 +74,10 @@ impl Binder<'_> {
             }
             check_effects(&binder.level().query)
         })?;
-        if clauses.locks.is_empty() { Ok(query) } else { self.locked(query, clauses.locks) }
+        if self.statement.is_some() {
+            take_lateral_locks(&mut query);
+        }
+        if clauses.locks.is_empty() && query.locks.is_empty() { Ok(query) } else { self.locked(query, clauses.locks) }
     }
 }
 

@@ -38,6 +38,10 @@ pub(super) struct Level {
     pub parts: Vec<(String, usize, Option<Vec<Field>>)>,
     /// The CTEs of WITH RECURSIVE that are not bound yet.
     pub later_ctes: Vec<String>,
+    /// Whether the level is a SELECT, which can take the row locks of its LATERAL subqueries.
+    pub takes_locks: bool,
+    /// Whether the query one level below is a LATERAL subquery.
+    pub binds_lateral: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

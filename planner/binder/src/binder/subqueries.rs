@@ -12,14 +12,17 @@ use super::containers::field_at;
 use super::errors::{place_of, syntax};
 use super::operators::compared_as;
 use crate::Result;
-use crate::registry::Comparison;
-use crate::tree::{Expr, Node, Query, Sublink};
+use crate::registry::{Comparison, Volatility};
+use crate::rewrite::rewrite_expr;
+use crate::tree::{ColumnRef, Expr, Node, Query, Sublink};
 use crate::types::Type;
 
-/// Most subqueries in expressions within one another, with those of views. Each adds several levels to a plan.
-const SUBQUERIES_MAX: usize = 128;
-/// Most subqueries within one another that stand for rows. Each is copied for each of its columns.
-const ROW_SUBQUERIES_MAX: usize = 14;
+/// Most subqueries in expressions within one another, with those of views.
+const SUBQUERIES_MAX: usize = 1024;
+/// The innermost levels of subqueries that are copied for each field of a row.
+const COPIED_LEVELS: usize = 2;
+/// Most such levels, if the rows cannot move into their subqueries.
+const COPIED_LEVELS_MAX: usize = 14;
 
 impl Binder<'_> {
     fn subquery(&mut self, query: &ast::Query) -> Result<Query> {
@@ -46,18 +49,31 @@ impl Binder<'_> {
         Ok(Expr { place, ..linked(sublink, query) })
     }
 
-    /// The right side of a comparison with a row. A subquery there stands for the row of its columns.
-    pub(super) fn row_or_value(&mut self, written: &ast::Expr) -> Result<Expr> {
-        let ast::Expr::Subquery(written) = written else { return self.expr(written) };
-        if self.nesting.row_subqueries >= ROW_SUBQUERIES_MAX {
-            return Err(too_deep("Subqueries that are compared with rows", ROW_SUBQUERIES_MAX));
+    /// Compares a row with that of a subquery's columns. Each field gets a copy of the subquery, so that conditions can
+    /// prune. Those copies would double with each level of a nest, so there the subquery does the comparison.
+    pub(super) fn compare_with_subquery(&mut self, symbol: &str, mut row: Expr, written: &ast::Query) -> Result<Expr> {
+        let siblings = std::mem::take(&mut self.nesting.copied_subqueries);
+        let mut query = self.subquery_of_rows(written, None)?;
+        let moves = self.nesting.copied_subqueries >= COPIED_LEVELS && may_move_down(&row, self.level().clause);
+        self.nesting.copied_subqueries = siblings.max(self.nesting.copied_subqueries + usize::from(!moves));
+        if self.nesting.copied_subqueries > COPIED_LEVELS_MAX {
+            return Err(too_deep("Subqueries that are compared with computed rows", COPIED_LEVELS_MAX));
         }
-        self.nesting.row_subqueries += 1;
-        let query = self.subquery_of_rows(written, None);
-        self.nesting.row_subqueries -= 1;
-        let record = linked(Sublink::Value, query?);
+        if moves {
+            rewrite_expr(&mut row, 0, &mut |part, _| {
+                if let Node::Column(ColumnRef { up, .. }) = &mut part.node {
+                    *up += 1;
+                }
+            });
+            let compared = self.operate(symbol, row, query.targets.remove(0))?;
+            let volatility = query.volatility.max(compared.volatility());
+            return Ok(linked(Sublink::Value, Query { targets: vec![compared], volatility, ..query }));
+        }
+        let record = linked(Sublink::Value, query);
         let fields = if let Type::Record(of) = &record.of { of.fields.clone() } else { Vec::new() };
-        Ok(self.row(fields.iter().enumerate().map(|(at, field)| field_at(record.clone(), at, field)).collect()))
+        let other =
+            self.row(fields.iter().enumerate().map(|(at, field)| field_at(record.clone(), at, field)).collect());
+        self.operate(symbol, row, other)
     }
 
     /// A subquery with one column, the record of those that it is written with and of `last`.
@@ -131,6 +147,14 @@ pub(super) fn linked(sublink: Sublink, query: Query) -> Expr {
         _ => (Type::Bool, None),
     };
     Expr { typmod, ..Expr::new(Node::Subquery(sublink, Arc::new(query)), of) }
+}
+
+/// Whether a row means the same within a subquery. After GROUP BY, a subquery cannot name a computed key.
+fn may_move_down(row: &Expr, clause: Clause) -> bool {
+    let is_plain = |field: &&Expr| matches!(field.node, Node::Column(_) | Node::Literal(_)) || field.is_constant();
+    let is_local = |part: &Expr| matches!(part.node, Node::Subquery(..) | Node::Aggregate { .. });
+    row.operands().iter().all(is_plain)
+        || clause == Clause::Where && row.volatility() < Volatility::Volatile && !row.own_parts().any(is_local)
 }
 
 fn start_of(query: &ast::Query) -> Option<Place> {

@@ -20,6 +20,7 @@ use meridian_planner_binder::registry::{self, Absent, Function, Implementation, 
 use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{self, Enums, Field, Record, record_of};
 use meridian_planner_logical::relations::Relations;
+use meridian_planner_logical::subplan::SubplanRunner;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::routine::Mode;
 use meridian_proto::SqlType;
@@ -30,7 +31,7 @@ use super::datum::{Datum, Type};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 /// Runs routines for the plans of one session.
-pub trait Host: fmt::Debug + Send + Sync {
+pub trait Host: SubplanRunner {
     /// Notes that the statement's plan has a function that may write.
     fn expect_writes(&self);
 

@@ -6,13 +6,13 @@ use datafusion::logical_expr::expr::Like;
 use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use meridian_hyperfunctions::crate_pattern;
 use meridian_hyperfunctions::numerics::UNLIMITED;
-use meridian_planner_binder::registry::{Absent, Comparison, Implementation, Kind, Pattern, Special};
+use meridian_planner_binder::registry::{Absent, Comparison, Implementation, Kind, Pattern, Special, Volatility};
 use meridian_planner_binder::tree::{self, Call, Node};
 use meridian_planner_binder::types::Type;
 use meridian_planner_syntax::calls::hidden_name;
 
 use super::keys::Use;
-use super::keys::{compare_fields, operator_of};
+use super::keys::operator_of;
 use super::numbers::merged;
 use super::texts::padded;
 use super::value::Typed;
@@ -49,15 +49,27 @@ impl Lowering<'_> {
             let fields = self.values([left, right])?;
             keys.extend(self.keys(fields, &left.of, Use::Order)?);
         }
-        self.once_each(keys, &|_| true, &mut |_, keys| {
-            let pairs = keys.chunks(2).map(|pair| (pair[0].expr.clone(), pair[1].expr.clone()));
-            Ok(Value::flag(compare_fields(pairs.collect(), comparison)))
-        })
+        // A pair is evaluated only if all earlier ones are equal.
+        let compared = |pair: &[Value]| {
+            Value::flag(binary_expr(pair[0].expr.clone(), operator_of(comparison), pair[1].expr.clone()))
+        };
+        let mut pairs = keys.chunks(2).rev();
+        let mut rest = pairs.next().map(compared);
+        for pair in pairs {
+            let decided = self.once_each(pair.to_vec(), &|_| true, &mut |_, pair| {
+                let decides = pair[0].expr.clone().eq(pair[1].expr.clone()).is_not_true();
+                Ok(compared(&pair).when(decides, rest.take()))
+            })?;
+            rest = Some(decided);
+        }
+        rest.ok_or_else(|| lost("a field"))
     }
 
     /// The result for these values of a call's arguments. A set of rows may have one array for each column.
     pub(super) fn apply(&mut self, call: &Call, mut values: Vec<Value>, result: &Type) -> Result<Vec<Value>> {
         let function = &call.function;
+        self.has_effects |=
+            function.volatility == Volatility::Effects || matches!(function.implementation, Implementation::Routine(_));
         let whole = if function.returns_set { result.clone().array() } else { result.clone() };
         self.align_polymorphic(call, &mut values)?;
         let value = match &function.implementation {

@@ -4,13 +4,11 @@ use std::sync::Arc;
 
 use arrow::datatypes::{Field as ArrowField, Schema};
 use datafusion::catalog::cte_worktable::CteWorkTable;
-use datafusion::common::Column;
 use datafusion::common::tree_node::Transformed;
 use datafusion::datasource::provider_as_source;
-use datafusion::functions_window::row_number::row_number;
 use datafusion::logical_expr::{
-    Expr, ExprFunctionExt, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCteId, MaterializedCtePlan,
-    MaterializedCteScan, RecursiveQuery, WindowFrame,
+    LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCteId, MaterializedCtePlan, MaterializedCteScan,
+    RecursiveQuery,
 };
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::errors::external;
@@ -23,7 +21,7 @@ use super::value::Typed;
 use super::{Lowering, Result, Rows, lost};
 use crate::functions::typed::same_fields;
 use crate::rules::decorrelate::has_subquery;
-use crate::rules::sorted_inputs::{ALL_ROWS, is_sorted, keep_sort};
+use crate::rules::sorted_inputs::ALL_ROWS;
 
 pub(super) enum CteRows {
     Copied {
@@ -50,13 +48,12 @@ impl Lowering<'_> {
                 .chain(cte.step.iter().map(|step| &step.query))
                 .any(|of| of.volatility >= Volatility::Volatile);
             let must_share = cte.uses > 1 && (is_volatile || cte.may_vary() && cte.is_materialized != Some(false));
-            let should_share = cte.is_materialized.unwrap_or(copies > COPIED_RELATIONS_MAX);
+            let should_share =
+                cte.is_materialized.filter(|_| !self.is_lazy || is_volatile).unwrap_or(copies > COPIED_RELATIONS_MAX);
             let rows = match first {
                 // Each reader of a correlated CTE costs a join with the outer rows.
                 Some(Rows { plan, .. }) if must_share || should_share && plan.all_out_ref_exprs().is_empty() => {
-                    let (computed, reader) = self.materialize(&cte.name, plan)?;
-                    materialized.push(computed);
-                    CteRows::Once(Box::new(reader))
+                    CteRows::Once(Box::new(self.materialize(&cte.name, plan, &mut materialized)?))
                 }
                 first => CteRows::Copied { cte: Box::new(cte.clone()), first: first.map(Box::new) },
             };
@@ -65,22 +62,18 @@ impl Lowering<'_> {
         Ok(materialized)
     }
 
-    /// A CTE that is computed once, and its reader. The buffer keeps no order, so sorted rows carry their numbers.
-    fn materialize(&mut self, name: &str, mut plan: LogicalPlan) -> Result<(Materialized, LogicalPlan)> {
-        let columns: Vec<Expr> = plan.schema().columns().into_iter().map(Expr::Column).collect();
-        let position = is_sorted(&plan).then(|| self.name("position"));
-        if let Some(position) = &position {
-            let number = row_number().window_frame(WindowFrame::new(None)).build()?.alias(position);
-            plan = LogicalPlanBuilder::from(keep_sort(plan)?).window([number])?.build()?;
+    /// Returns the reader of a CTE that is computed once.
+    fn materialize(&mut self, name: &str, plan: LogicalPlan, ctes: &mut Vec<Materialized>) -> Result<LogicalPlan> {
+        // A subplan can read another subplan, but no buffer of the plan around it.
+        if (self.is_lazy || self.has_interleaved_state()) && self.stands_alone(&plan)? {
+            return self.buffered(plan, Self::subplan_table);
         }
-        let id = MaterializedCteId::next();
-        let scan = MaterializedCteScan::new(id, name.to_owned(), Arc::clone(plan.schema()));
-        let mut reader = LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(scan));
-        if let Some(position) = position {
-            let order = Expr::Column(Column::new_unqualified(position)).sort(true, false);
-            reader = super::projected(LogicalPlanBuilder::from(reader).sort([order])?.build()?, columns)?;
-        }
-        Ok(((id, name.to_owned(), plan), reader))
+        self.buffered(plan, |_, plan| {
+            let id = MaterializedCteId::next();
+            let scan = MaterializedCteScan::new(id, name.to_owned(), Arc::clone(plan.schema()));
+            ctes.push((id, name.to_owned(), plan));
+            Ok(LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(scan)))
+        })
     }
 
     pub(super) fn read_cte(&mut self, up: usize, index: usize) -> Result<Rows> {
@@ -124,7 +117,9 @@ impl Lowering<'_> {
         let scan =
             LogicalPlanBuilder::scan(datafusion::common::TableReference::bare(name.as_str()), table, None)?.build()?;
         self.frame().work_tables.insert(index, scan);
+        self.recursion_depth += 1;
         let later = self.term(&step.query, &cte.columns)?;
+        self.recursion_depth -= 1;
         let plan = same_fields(RecursiveQuery::try_new(name, Arc::new(first), Arc::new(later), !step.is_all)?)?;
         Ok(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
     }

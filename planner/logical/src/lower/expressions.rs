@@ -7,13 +7,13 @@ use datafusion::logical_expr::{Expr, Operator, lit};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
-use meridian_planner_binder::registry::Special;
+use meridian_planner_binder::registry::{Comparison, Special};
 use meridian_planner_binder::tree::{self, Node, Sublink, Test};
 use meridian_planner_binder::types::Type;
 use meridian_proto::packed::Packed;
 
 use super::calls::pair;
-use super::keys::Use;
+use super::keys::{Use, compare_fields};
 use super::value::{Typed, joined};
 use super::{Lowering, Result, Value};
 
@@ -100,7 +100,9 @@ impl Lowering<'_> {
             Node::Field(record, position) => self.value(record).and_then(|record| self.field(record, *position)),
             Node::Subscript(parts) => self.subscript(parts.as_slice()),
             Node::Slice(parts) => self.subscript(parts.as_slice()),
-            Node::Subquery(Sublink::Value, query) if query.may_vary && matches!(expr.of, Type::Record(_)) => {
+            Node::Subquery(Sublink::Value, query)
+                if (query.may_vary || self.is_lazy) && matches!(expr.of, Type::Record(_)) =>
+            {
                 self.row_subquery(query)
             }
             Node::Subquery(sublink, query) => self.sublink(sublink, query),
@@ -133,11 +135,21 @@ impl Lowering<'_> {
     }
 
     fn between(&mut self, parts: &[tree::Expr; 3], is_symmetric: bool) -> Result<Value> {
-        let values = self.values(parts)?;
-        let keys = self.keys(values, &parts[0].of, Use::Order)?;
-        self.once_each(keys, &|position| position == 0 || is_symmetric, &mut |_, keys| {
-            let key = |position: usize| keys[position].expr.clone();
-            let within = |low, high| key(0).gt_eq(key(low)).and(key(0).lt_eq(key(high)));
+        let rows = parts.each_ref().map(|part| match &part.node {
+            Node::Row { fields, marker: None } => fields.as_slice(),
+            _ => std::slice::from_ref(part),
+        });
+        let mut keys = Vec::new();
+        for (position, field) in rows[0].iter().enumerate() {
+            let values = self.values(rows.map(|row| &row[position]))?;
+            keys.extend(self.keys(values, &field.of, Use::Order)?);
+        }
+        self.once_each(keys, &|position| position == 0 || is_symmetric || rows[0].len() > 1, &mut |_, keys| {
+            let compare = |bound: usize, comparison| {
+                let pairs = keys.chunks(3).map(|field| (field[0].expr.clone(), field[bound].expr.clone()));
+                compare_fields(pairs.collect(), comparison)
+            };
+            let within = |low, high| compare(low, Comparison::GtEq).and(compare(high, Comparison::LtEq));
             Ok(Value::flag(if is_symmetric { within(1, 2).or(within(2, 1)) } else { within(1, 2) }))
         })
     }

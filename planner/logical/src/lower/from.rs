@@ -15,12 +15,14 @@ use meridian_planner_binder::tree::{self, From, JoinKind, Node, Query, Relation,
 use meridian_planner_binder::types::Field;
 use meridian_planner_syntax::name::Name;
 
+use super::lazy::{filter_late, take_late_terms};
 use super::sets::reading;
 use super::subqueries::subquery;
 use super::value::joined;
 use super::{Lowering, Result, Rows, Value, filtered, lost, one_row};
 use crate::expansion::check_relations;
 use crate::rules::barrier::SecurityBarrier;
+use crate::rules::sorted_inputs::keep_sort;
 
 impl Lowering<'_> {
     /// `conditions` hold for all rows that the query keeps. Functions with effects run only for rows that pass them.
@@ -75,8 +77,16 @@ impl Lowering<'_> {
             }
         };
         let (left, right, nulls) = (Arc::new(left), Arc::new(right), NullEquality::NullEqualsNothing);
-        let filter = filter.or((kind != JoinType::Inner).then(|| lit(true)));
-        Ok(LogicalPlan::Join(Join::try_new(left, right, Vec::new(), filter, kind, JoinConstraint::On, nulls, false)?))
+        let (filter, late) = match filter {
+            Some(condition) if self.is_lazy && kind == JoinType::Inner => {
+                let mut terms = split_conjunction_owned(condition);
+                let late = take_late_terms(&mut terms);
+                (Some(joined(terms, Operator::And)), late)
+            }
+            filter => (filter.or((kind != JoinType::Inner).then(|| lit(true))), Vec::new()),
+        };
+        let join = Join::try_new(left, right, Vec::new(), filter, kind, JoinConstraint::On, nulls, false)?;
+        filter_late(LogicalPlan::Join(join), late)
     }
 
     /// Filters by the conditions that read only these relations, and that may be checked twice.
@@ -101,7 +111,8 @@ impl Lowering<'_> {
                 let rows = self.apart(|lowering| lowering.rows_of(source, relation, conditions))?;
                 let labels = columns.iter().map(|column| column.name.as_str());
                 let rows = self.project(rows.plan, labels.zip(rows.columns).collect())?;
-                self.aliased(rows.plan, query, index)?
+                let plan = self.bound_depth(rows.plan)?;
+                self.aliased(plan, query, index)?
             }
         };
         let Rows { mut plan, mut columns } = rows;
@@ -117,7 +128,7 @@ impl Lowering<'_> {
     fn rows_of(&mut self, source: &Source, relation: &Relation, conditions: &[&tree::Expr]) -> Result<Rows> {
         let columns = &relation.columns;
         match source {
-            Source::Query(query) => self.derived(query, columns),
+            Source::Query(query) => self.derived(query, columns).and_then(|rows| self.lazy_first_row(rows, query)),
             Source::View { name, query, is_barrier, .. } => {
                 let rows = self.view(name, query, columns)?;
                 Ok(if *is_barrier { Rows { plan: SecurityBarrier::above(rows.plan), ..rows } } else { rows })
@@ -166,6 +177,9 @@ impl Lowering<'_> {
     /// The rows of a query in FROM, with the types of `columns`. Its calls with effects run even if nobody reads them.
     pub(super) fn derived(&mut self, query: &Query, columns: &[Field]) -> Result<Rows> {
         let Rows { plan, columns: values } = self.apart(|lowering| lowering.query(query))?;
+        let sorts_by_effects =
+            query.order.iter().any(|order| query.targets[order.by].volatility() == Volatility::Effects);
+        let plan = if sorts_by_effects { keep_sort(plan)? } else { plan };
         let with_effects = values.iter().zip(&query.targets).filter(|(_, target)| {
             query.volatility == Volatility::Effects && target.volatility() == Volatility::Effects
         });

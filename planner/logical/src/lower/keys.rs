@@ -17,6 +17,7 @@ use super::value::Typed;
 use super::value::{flat_case, joined};
 use super::{Lowering, Result, Value};
 use crate::functions::records::row_key;
+use crate::rules::partial_functions::is_partial;
 
 /// The use of a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -129,18 +130,19 @@ impl Lowering<'_> {
 
     /// `values[0] IN (values[1], ...)`
     pub(super) fn is_among(&mut self, values: Vec<Value>, of: &Type, negated: bool) -> Result<Value> {
-        /// Most values that are compared one by one because any of them may be a zero.
+        /// Most values that are compared one by one because any of them may be a zero, or fail.
         const COMPARED_MAX: usize = 64;
         let mut list = self.keys(values, of, Use::Equality)?;
         let value = list.remove(0);
+        let is_compared = |item: &Value| item.literal().is_none() && (of.is_float() || is_partial(&item.expr));
+        if list.len() <= COMPARED_MAX && list.iter().any(is_compared) {
+            return self.once(value, |_, value| {
+                let found =
+                    joined(list.into_iter().map(|item| value.expr.clone().eq(item.expr)).collect(), Operator::Or);
+                Ok(Value::flag(if negated { !found } else { found }))
+            });
+        }
         if of.is_float() {
-            if list.len() <= COMPARED_MAX && list.iter().any(|item| item.literal().is_none()) {
-                return self.once(value, |_, value| {
-                    let found =
-                        joined(list.into_iter().map(|item| value.expr.clone().eq(item.expr)).collect(), Operator::Or);
-                    Ok(Value::flag(if negated { !found } else { found }))
-                });
-            }
             // A list finds values by their bits.
             let zero = ScalarValue::new_zero(&value.data_type)?;
             let zeros = [zero.arithmetic_negate()?, zero];

@@ -19,8 +19,10 @@ use crate::rules::inherited_order::{BranchRows, KeyedRows};
 impl Lowering<'_> {
     /// `order` is the one that the rows of `plan` have.
     pub(super) fn limit(&mut self, plan: LogicalPlan, query: &Query, order: &[SortExpr]) -> Result<LogicalPlan> {
+        self.frame().is_in_limit = true;
         let offset = self.count(query.offset.as_ref(), INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, "OFFSET")?;
         let limit = self.count(query.limit.as_ref(), INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, "LIMIT")?;
+        self.frame().is_in_limit = false;
         let constant = |count: &Option<Value>| match count.as_ref().map(Value::literal) {
             None => Some(None),
             Some(Some(ScalarValue::Int64(count))) => Some(count.and_then(|count| usize::try_from(count).ok())),

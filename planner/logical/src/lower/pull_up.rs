@@ -20,6 +20,8 @@ use crate::rules::partial_functions::is_partial;
 
 /// Most terms of a column that is copied to each use. Nested subqueries would otherwise multiply it.
 const PULLED_TERMS_MAX: usize = 32;
+/// The same limit for a lazy plan.
+const LAZY_TERMS_MAX: usize = 1024;
 /// Most computing select lists in a row that the optimizer may merge. Each makes their expressions deeper.
 const MERGED_LISTS_MAX: usize = 32;
 
@@ -28,7 +30,12 @@ impl Lowering<'_> {
     pub(super) fn aliased(&mut self, plan: LogicalPlan, query: &Query, index: usize) -> Result<Rows> {
         let relation = &query.relations[index];
         let plan = if stacked_lists(&plan) > MERGED_LISTS_MAX { SecurityBarrier::above(plan) } else { plan };
-        let pulled = pulled_columns(&plan, query, index);
+        let mut pulled = partial_columns(&plan);
+        let partial_count = pulled.len();
+        if !self.is_lazy {
+            keep_cheap_columns(&mut pulled, &plan, query, index);
+        }
+        self.is_speculative |= pulled.len() < partial_count;
         let is_pulled = !pulled.is_empty() && !self.names_outer_columns(&plan);
         let list = match plan {
             LogicalPlan::Projection(list) if is_pulled => list,
@@ -74,22 +81,27 @@ fn stacked_lists(mut plan: &LogicalPlan) -> usize {
     count
 }
 
-fn pulled_columns(plan: &LogicalPlan, query: &Query, index: usize) -> Vec<usize> {
+fn partial_columns(plan: &LogicalPlan) -> Vec<usize> {
     use LogicalPlan::{Filter, Join, SubqueryAlias, TableScan};
     let LogicalPlan::Projection(list) = plan else { return Vec::new() };
-    let may_move = |item: &Expr| {
-        terms_of(item) <= PULLED_TERMS_MAX && !has_subquery(item) && !item.is_volatile() && is_partial(item)
-    };
-    let mut pulled: Vec<usize> = (0..list.expr.len()).filter(|at| may_move(&list.expr[*at])).collect();
-    if pulled.is_empty()
-        || !matches!(*list.input, TableScan(_) | Filter(_) | Join(_) | SubqueryAlias(_))
-        || is_dimension(query, index)
-    {
+    if !matches!(*list.input, TableScan(_) | Filter(_) | Join(_) | SubqueryAlias(_)) {
         return Vec::new();
     }
-    let compared = compared_columns(query, index);
-    pulled.retain(|position| !compared.contains(position));
-    pulled
+    let may_move = |item: &Expr| {
+        terms_of(item) <= LAZY_TERMS_MAX && !has_subquery(item) && !item.is_volatile() && is_partial(item)
+    };
+    (0..list.expr.len()).filter(|at| may_move(&list.expr[*at])).collect()
+}
+
+/// Keeps the columns whose move does not slow the query.
+fn keep_cheap_columns(positions: &mut Vec<usize>, plan: &LogicalPlan, query: &Query, index: usize) {
+    match plan {
+        LogicalPlan::Projection(list) if !positions.is_empty() && !is_dimension(query, index) => {
+            let compared = compared_columns(query, index);
+            positions.retain(|at| !compared.contains(at) && terms_of(&list.expr[*at]) <= PULLED_TERMS_MAX);
+        }
+        _ => positions.clear(),
+    }
 }
 
 /// The columns of a relation that conditions and subqueries read. They may be keys, which must stay columns.

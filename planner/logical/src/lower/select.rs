@@ -13,6 +13,7 @@ use meridian_planner_binder::types::Type;
 use super::ctes::with_ctes;
 use super::from::after_from;
 use super::keys::Use;
+use super::lazy::{filter_late, take_late_terms};
 use super::limits::sorted;
 use super::sets::has_set;
 use super::subqueries::is_correlated;
@@ -69,14 +70,19 @@ impl Lowering<'_> {
         let (mut terms, mut has_gate) = (Vec::with_capacity(written.len()), false);
         for term in written {
             let expr = self.ordered_value(term)?.expr;
-            has_gate |= has_subquery(&expr) && !term.reads_level(0);
+            has_gate |= self.frames.len() == 1 && has_subquery(&expr) && !term.reads_level(0);
             terms.push(expr);
         }
         if terms.iter().any(is_partial) {
             // The optimizer computes a repeated part of the first term in advance, for all rows.
             terms.sort_by_cached_key(|term| may_fail(term, plan.schema()));
+            if self.is_lazy {
+                terms.sort_by_cached_key(Expr::any_column_refs);
+                let late = if query.relations.len() > 1 { take_late_terms(&mut terms) } else { Vec::new() };
+                return filter_late(filtered(plan, joined(terms, Operator::And))?, late);
+            }
             // PostgreSQL checks a term without columns before it reads a row. Here its subquery becomes a join.
-            if has_gate && self.frames.len() == 1 && query.relations.len() == 1 {
+            if has_gate && query.relations.len() == 1 {
                 let late: Vec<Expr> = terms.extract_if(.., |term| !has_subquery(term) && is_partial(term)).collect();
                 plan = SecurityBarrier::above(filtered(plan, joined(terms, Operator::And))?);
                 terms = late;
@@ -98,12 +104,16 @@ impl Lowering<'_> {
             _ if is_postponed => self.keys_first(plan, query, keys)?,
             _ => self.targets_first(plan, query, keys, keeps_keys)?,
         };
+        if postponed(query) && calls_for_skipped_rows(query) {
+            plan = self.order_effects(keep_sort(plan)?, query, &mut values)?;
+            Rows { plan, columns: values } = self.extend(plan, "column", values)?;
+        }
         plan = self.limit(plan, query, &order)?;
         values.truncate(query.names.len());
         if postponed(query) && query.sets.is_empty() {
             plan = self.sort_after_subqueries(plan, &mut values, &order)?;
         }
-        if postponed(query) {
+        if postponed(query) && !calls_for_skipped_rows(query) {
             plan = self.order_effects(plan, query, &mut values)?;
         }
         let mut items: Vec<(&str, Value)> = query.names.iter().map(String::as_str).zip(values).collect();
@@ -293,13 +303,28 @@ fn has_late_sets(query: &Query, on: &[usize]) -> bool {
     !query.order.is_empty() && query.targets.iter().any(has_set) && !keys.any(|key| has_set(&query.targets[*key]))
 }
 
-/// Whether the select list is computed after the sort.
+/// Whether the select list must also run for the rows before an OFFSET. A subquery in it would lose their order.
+fn calls_for_skipped_rows(query: &Query) -> bool {
+    let mut parts = query.targets.iter().flat_map(tree::Expr::own_parts);
+    query.offset.is_some()
+        && query.volatility == Volatility::Effects
+        && !has_computed_limit(query)
+        && !parts.any(|part| matches!(part.node, Node::Subquery(..) | Node::Set(_)))
+}
+
+/// Whether rows are limited by their numbers, which does not end the input early.
+fn has_computed_limit(query: &Query) -> bool {
+    let mut parts = query.limit.iter().chain(&query.offset).flat_map(tree::Expr::own_parts);
+    query.with_ties || parts.any(|part| matches!(part.node, Node::Subquery(..) | Node::Column(_)))
+}
+
+/// Whether the select list is computed after the sort and the limit.
 fn postponed(query: &Query) -> bool {
     let is_key = |position: usize| query.order.iter().any(|order| order.by == position);
     let is_late = |(position, target): (usize, &tree::Expr)| {
         !is_key(position) && (has_set(target) || target.volatility() >= Volatility::Volatile)
     };
-    let may_be = !query.order.is_empty()
+    let may_be = (!query.order.is_empty() || has_computed_limit(query) && query.sets.is_empty())
         && query.distinct.is_none()
         && (query.volatility >= Volatility::Volatile || !query.sets.is_empty());
     may_be

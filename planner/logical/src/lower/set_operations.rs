@@ -15,6 +15,7 @@ use super::{Lowering, Result, Rows, Value, lost, one_row, projected};
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::effects::is_awaited;
 use crate::rules::multisets::by_occurrence;
+use crate::subplan::SubplanCall;
 
 impl Lowering<'_> {
     pub(super) fn set_operation(&mut self, set: &SetOperation, columns: &[Field]) -> Result<Rows> {
@@ -39,7 +40,8 @@ impl Lowering<'_> {
         for Rows { plan, columns } in inputs {
             let item = |((value, of), name): ((Value, _), &String)| Ok(self.represent(value, of)?.expr.alias(name));
             let items = columns.into_iter().zip(&types).zip(&names).map(item).collect::<Result<_>>()?;
-            plans.push(Arc::new(projected(plan, items)?));
+            let plan = projected(plan, items)?;
+            plans.push(Arc::new(if plans.is_empty() { plan } else { self.lazy_branch(plan)? }));
         }
         let plan = match plans.len() {
             1 => Arc::unwrap_or_clone(plans.remove(0)),
@@ -67,7 +69,11 @@ impl Lowering<'_> {
         let needs_plan = |cell: &Value| {
             let expr = &cell.expr;
             cell.literal().is_none()
-                && (has_subquery(expr) || expr.contains_outer() || expr.is_volatile() || is_awaited(expr))
+                && (has_subquery(expr)
+                    || expr.contains_outer()
+                    || expr.is_volatile()
+                    || is_awaited(expr)
+                    || SubplanCall::is_within(expr))
         };
         if rows.len() == 1 || rows.iter().flatten().any(needs_plan) {
             return self.union(rows.into_iter().map(|columns| Rows { plan: one_row(), columns }).collect(), columns);

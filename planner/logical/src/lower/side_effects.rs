@@ -5,7 +5,7 @@
 use datafusion::logical_expr::{LogicalPlan, Operator, lit};
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::tree::{self, Call, Query};
+use meridian_planner_binder::tree::{self, Call, Node, Query};
 
 use super::value::joined;
 use super::{Lowering, Result, Value};
@@ -23,7 +23,7 @@ impl Lowering<'_> {
         }
         let (mut positions, mut all) = (Vec::new(), Vec::new());
         for (position, target) in query.targets.iter().enumerate().take(values.len()) {
-            let accesses = StateAccess::within(target);
+            let accesses = self.accesses(target);
             positions.extend((!accesses.is_empty()).then_some(position));
             all.extend(accesses);
         }
@@ -39,6 +39,38 @@ impl Lowering<'_> {
         Ok(rows.plan)
     }
 
+    /// The accesses of an expression, with those of its subqueries that run in step with it.
+    fn accesses(&self, expr: &tree::Expr) -> Vec<StateAccess> {
+        let mut found = StateAccess::within(expr);
+        if !self.interleaved.is_empty() {
+            for part in expr.own_parts() {
+                if let Node::Subquery(_, query) = &part.node {
+                    found.extend(self.interleaved_accesses(query));
+                }
+            }
+        }
+        found
+    }
+
+    /// The accesses of a subquery that must keep step with other operators.
+    pub(super) fn interleaved_accesses(&self, query: &Query) -> Vec<StateAccess> {
+        let mut found = Vec::new();
+        if self.has_interleaved_state() {
+            query.any(&mut |part, _| {
+                if let Node::Call(call) = &part.node {
+                    found.extend(StateAccess::of_call(call).filter(|access| self.interleaved.contains(access)));
+                }
+                false
+            });
+        }
+        found
+    }
+
+    /// Routines are volatile by default, so their calls alone are not worth a subplan for each row.
+    pub(super) fn has_interleaved_state(&self) -> bool {
+        self.interleaved.iter().any(|access| *access != StateAccess::Anything)
+    }
+
     /// Marks the value of a call that must keep step with other operators.
     pub(super) fn interleave(&mut self, call: &Call, value: Value) -> Result<Value> {
         let is_marked = self.interleaved.iter().any(|access| StateAccess::of_call(call).as_ref() == Some(access));
@@ -48,7 +80,7 @@ impl Lowering<'_> {
     /// Like [`Self::value`], for a condition whose terms the optimizer may part.
     pub(super) fn ordered_condition(&mut self, condition: &tree::Expr) -> Result<Value> {
         let terms = condition.terms();
-        if !terms.iter().any(|term| StateAccess::interfere(&StateAccess::within(term))) {
+        if !terms.iter().any(|term| StateAccess::interfere(&self.accesses(term))) {
             return self.value(condition);
         }
         let terms = terms.into_iter().map(|term| Ok(self.ordered_value(term)?.expr));
@@ -58,6 +90,6 @@ impl Lowering<'_> {
     /// Like [`Self::value`], for a term of WHERE or an argument of an aggregate.
     pub(super) fn ordered_value(&mut self, expr: &tree::Expr) -> Result<Value> {
         let value = self.value(expr)?;
-        if StateAccess::interfere(&StateAccess::within(expr)) { self.row_by_row(value) } else { Ok(value) }
+        if StateAccess::interfere(&self.accesses(expr)) { self.row_by_row(value) } else { Ok(value) }
     }
 }

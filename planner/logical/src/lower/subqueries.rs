@@ -18,6 +18,7 @@ use super::value::Typed;
 use super::{Frame, Lowering, Result, Rows, Value};
 use crate::functions::or_empty::or_empty;
 use crate::functions::quantified::quantified;
+use crate::rules::decorrelate::outer_columns;
 use crate::rules::partial_functions::has_partial;
 use crate::rules::sorted_inputs::keep_order;
 
@@ -27,6 +28,14 @@ impl Lowering<'_> {
             return self.in_frame(Frame::default(), |lowering| lowering.value(&query.targets[0]));
         }
         self.has_subqueries = true;
+        self.subquery_depth += 1;
+        let value = self.subquery_expression(sublink, query);
+        self.subquery_depth -= 1;
+        let value = self.place_subquery(value?, query)?;
+        if *sublink == Sublink::Array { self.invoke(&or_empty(), vec![value]) } else { Ok(value) }
+    }
+
+    fn subquery_expression(&mut self, sublink: &Sublink, query: &Query) -> Result<Value> {
         match sublink {
             Sublink::Value => self.apart(|lowering| lowering.query(query)).map(scalar),
             Sublink::Exists => {
@@ -36,7 +45,7 @@ impl Lowering<'_> {
                     // DataFusion cannot join a subquery without columns.
                     rows = self.project(rows.plan, vec![("found", Value::constant(true))])?;
                 }
-                if has_partial(&rows.plan) && !is_correlated(query) {
+                if has_partial(&rows.plan) && outer_columns(&rows.plan)?.is_empty() {
                     // No later row may fail or have side effects.
                     rows.plan = LogicalPlanBuilder::from(rows.plan).limit(0, Some(1))?.build()?;
                 }
@@ -48,8 +57,7 @@ impl Lowering<'_> {
                 let array =
                     self.emit(&mut sink, "array_agg", rows.columns, &Clauses { order, ..Clauses::default() })?;
                 let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(rows.plan), Vec::new(), sink.calls)?);
-                let gathered = scalar(self.project(keep_order(plan)?, vec![("array", array)])?);
-                self.invoke(&or_empty(), vec![gathered])
+                self.project(keep_order(plan)?, vec![("array", array)]).map(scalar)
             }
             Sublink::Quantified { values, comparison, is_all } => {
                 self.quantified_query(values, *comparison, *is_all, query)
@@ -172,6 +180,6 @@ pub(super) fn subquery(plan: LogicalPlan) -> Subquery {
     Subquery { outer_ref_columns: plan.all_out_ref_exprs(), subquery: Arc::new(plan), spans: Spans::new() }
 }
 
-fn scalar(mut rows: Rows) -> Value {
+pub(super) fn scalar(mut rows: Rows) -> Value {
     Value::new(Expr::ScalarSubquery(subquery(rows.plan)), rows.columns.remove(0).data_type)
 }

@@ -41,10 +41,10 @@ use self::outer_rows::{Names, OuterRows};
 use self::plain::{Conditions, is_left_to_datafusion, is_plain};
 use self::push::{Domain, named};
 use self::results::Results;
-use self::scope::{
-    CHAINED_SUBQUERIES_MAX, OuterColumn, as_outer, has_many_subqueries, has_varying_copies, outer_columns, subquery_of,
+use self::scope::{CHAINED_SUBQUERIES_MAX, OuterColumn, as_outer, has_many_subqueries, has_varying_copies};
+pub(crate) use self::scope::{
+    has_deep_subquery, has_subquery, nests_deeper_than, outer_columns, subquery_of, subquery_plan_mut,
 };
-pub(crate) use self::scope::{has_deep_subquery, has_subquery};
 use self::wide_lists::join_in_groups;
 use super::effects::is_volatile;
 use super::partial_functions::{has_partial, is_partial};

@@ -14,13 +14,15 @@ use meridian_fragment::TreeWalk;
 use meridian_fragment::join::Plan;
 
 use super::guards::may_fail;
+use super::partial_functions::is_partial;
+use super::sorted_inputs::with_deferred_errors;
 use crate::functions::closure::needs_single_rows;
 use crate::serial::{Batching, Serial, SerialExec};
 
 pub(crate) fn split_batches(plan: LogicalPlan) -> Result<LogicalPlan> {
     let split = plan.transform_up(|node| match node {
         LogicalPlan::Filter(filter) if needs_single_rows(&filter.predicate) => {
-            Ok(Transformed::yes(split_filter(filter)))
+            split_filter(filter).map(Transformed::yes)
         }
         LogicalPlan::Projection(ref list) if list.expr.iter().any(needs_single_rows) => {
             node.map_children(|input| Ok(Transformed::yes(single_rows(input))))
@@ -32,7 +34,7 @@ pub(crate) fn split_batches(plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 /// Terms that need not wait for a volatile one still filter whole batches, on the shards.
-fn split_filter(filter: Filter) -> LogicalPlan {
+fn split_filter(filter: Filter) -> Result<LogicalPlan> {
     let mut is_after_call = false;
     let (late, early): (Vec<_>, Vec<_>) = split_conjunction_owned(filter.predicate).into_iter().partition(|term| {
         is_after_call |= term.is_volatile();
@@ -42,7 +44,9 @@ fn split_filter(filter: Filter) -> LogicalPlan {
         Some(predicate) => LogicalPlan::Filter(Filter::new(predicate, Arc::new(input))),
         None => input,
     };
-    filtered(single_rows(filtered(Arc::unwrap_or_clone(filter.input), early)), late)
+    let defers_errors = early.iter().any(is_partial);
+    let batches = filtered(Arc::unwrap_or_clone(filter.input), early);
+    Ok(filtered(single_rows(if defers_errors { with_deferred_errors(batches)? } else { batches }), late))
 }
 
 fn single_rows(plan: LogicalPlan) -> LogicalPlan {

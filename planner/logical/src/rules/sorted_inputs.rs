@@ -76,6 +76,11 @@ fn ordered_window(window: &Window) -> Result<Option<LogicalPlan>> {
     Ok(Some(LogicalPlan::Window(Window::try_new(calls, Arc::new(rows.plan))?)))
 }
 
+/// Lets a plan return the rows before a failing one, as any plan below a limit does.
+pub(crate) fn with_deferred_errors(plan: LogicalPlan) -> Result<LogicalPlan> {
+    LogicalPlanBuilder::from(plan).limit(0, Some(ALL_ROWS))?.build()
+}
+
 /// Keeps the sort at the top of a plan, whatever comes to read its rows.
 pub(crate) fn keep_sort(plan: LogicalPlan) -> Result<LogicalPlan> {
     limit_sort(plan).data()

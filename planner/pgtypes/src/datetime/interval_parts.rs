@@ -5,7 +5,7 @@ use meridian_proto::time::US_PER_DAY;
 
 use super::Fault;
 use super::words::Unit;
-use crate::calendar::{US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND};
+use crate::calendar::{US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND, interval_of};
 
 /// Length of a month for fractions of months.
 const DAYS_PER_MONTH: f64 = 30.0;
@@ -22,7 +22,7 @@ pub(super) struct Parts {
 impl Parts {
     pub(super) fn finish(self) -> Option<IntervalMonthDayNano> {
         let months = self.years.checked_mul(12)?.checked_add(self.months)?;
-        Some(IntervalMonthDayNano::new(months, self.days, self.us.checked_mul(1000)?))
+        interval_of(months, self.days, self.us)
     }
 
     /// Adds a number of units, given as a whole part and a fraction.

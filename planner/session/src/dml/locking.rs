@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, RecordBatch, UInt64Array};
-use arrow::compute::take_record_batch;
+use arrow::compute::{take_arrays, take_record_batch};
 use arrow::datatypes::Int64Type;
 use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
@@ -33,6 +33,7 @@ struct Candidates {
     /// Number of the client's columns.
     width: usize,
     tables: Vec<Arc<Table>>,
+    skips_unmatched: bool,
     snapshot: StatementSnapshot,
 }
 
@@ -50,7 +51,8 @@ impl WriteExecutor<'_> {
         let (schema, plan) = (plan.schema(), self.session.watched.note(plan)?);
         let (rows, memory) =
             collect(start(plan, &self.session.gateway, cancel)?, &schema, &self.session.gateway).await?;
-        let candidates = Candidates { rows, width, tables: query.locked.clone(), snapshot };
+        let candidates =
+            Candidates { rows, width, tables: query.locked.clone(), skips_unmatched: query.skips_unmatched, snapshot };
         let skips_changed = !self.session.keeps_snapshot();
         let mut checker = self.checker(None, catalog, candidates.snapshot.command, cancel);
         checker.is_shared = query.is_shared;
@@ -63,7 +65,7 @@ impl WriteExecutor<'_> {
         };
         commit_own(self.give_back(checker)).await?;
         let kept = kept?;
-        if self.session.cursor_locks.are_wanted {
+        if self.session.cursor_locks.are_wanted && !query.skips_unmatched {
             let held = memory.new_empty();
             held.try_grow(memory.size())?;
             let tables = candidates.stored_rows(&kept)?.into_iter().map(|(table, rows)| (Arc::clone(table), rows));
@@ -143,6 +145,13 @@ impl Candidates {
         for table in &self.tables {
             let (own, behind) = rest.split_at(table.schema.columns.len());
             rest = behind;
+            if self.skips_unmatched {
+                let is_matched = |row: &usize| own.iter().any(|values| values.is_valid(*row));
+                let matched =
+                    UInt64Array::from_iter_values((0..rows.num_rows()).filter(is_matched).map(|row| row as u64));
+                stored.push((table, whole_rows(table, take_arrays(own, &matched, None)?, matched.len())?));
+                continue;
+            }
             if own.iter().zip(&table.schema.columns).any(|(values, column)| column.not_null && values.null_count() > 0)
             {
                 return Err(SqlError::unsupported(

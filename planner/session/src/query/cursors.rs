@@ -267,7 +267,10 @@ impl Session {
         // The query runs longer than this statement, so it needs a cancellation token of its own.
         let stop = CancellationToken::new();
         self.code.detach_host(&stop);
-        let planned = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
+        let mut planned = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
+        if planned.as_ref().is_ok_and(|planned| !planned.locks_rows) && self.turns_to_cursor_plan() {
+            planned = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
+        }
         self.code.attach_host();
         let PlannedQuery { columns, plan, locks_rows, .. } = planned?;
         let (columns, schema, source, locked) = if locks_rows {

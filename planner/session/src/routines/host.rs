@@ -37,7 +37,7 @@ use crate::stream::start;
 use crate::transaction::open::OpenTransaction;
 
 /// Limits the calls that block a thread at once. Tokio has 512 spare threads, and stalls without one.
-static BLOCKING_CALLS: Semaphore = Semaphore::const_new(400);
+pub(super) static BLOCKING_CALLS: Semaphore = Semaphore::const_new(400);
 
 /// A transaction that is lent to the functions of a plan. Dropping the loan aborts the transaction.
 pub(crate) struct Loan(Arc<Borrower>);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::evaluation::EvaluationState;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
@@ -55,7 +56,9 @@ impl Session {
             return Ok(outcome);
         }
         let ticket = clock_us().unsigned_abs();
-        match self.retry_policy(statement) {
+        let outer_evaluation = self.evaluation.get();
+        self.evaluation.set(EvaluationState::default());
+        let outcome = match self.retry_policy(statement) {
             RetryPolicy::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,
             policy => {
                 let outer = std::mem::replace(&mut self.ticket, ticket);
@@ -64,7 +67,9 @@ impl Session {
                 self.ticket = outer;
                 outcome
             }
-        }
+        };
+        self.evaluation.set(outer_evaluation);
+        outcome
     }
 
     /// Names every statement, so that a new one does not compile without a policy.
@@ -151,7 +156,12 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         // A statement at a snapshot that others have chosen would meet the same conflict again.
         if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned().is_some()) {
-            return Box::pin(self.attempt(statement, parameters, cancel)).await;
+            loop {
+                match Box::pin(self.attempt(statement, parameters, cancel)).await {
+                    Err(error) if matches!(statement, Statement::Query(_)) && self.turns_lazy(statement, &error) => {}
+                    result => return result,
+                }
+            }
         }
         let cursor_mark = self.cursors.mark();
         let mut attempts = 0;
@@ -166,6 +176,7 @@ impl Session {
             match result {
                 Err(error) if error.sqlstate == SERIALIZATION_FAILURE && attempts < ATTEMPTS_MAX => {}
                 Err(error) if mark.is_none() && attempts == 1 && has_lost_race(statement, &error) => {}
+                Err(error) if self.turns_lazy(statement, &error) => {}
                 result => return result,
             }
             self.cursors.end_since(cursor_mark);

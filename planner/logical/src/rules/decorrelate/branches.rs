@@ -13,7 +13,7 @@ use super::early_filters::{has_partial_subquery, has_volatile_subquery};
 use super::nearest::beside_columns;
 use super::outer_rows::{Names, OuterRows};
 use super::results::Results;
-use super::scope::{has_subquery, outer_columns, subquery_of};
+use super::scope::{has_subquery, outer_columns, subquery_of, subquery_plan_mut};
 use super::{operand_of, outer_rows_of, select};
 use crate::functions::closure::inlined_call;
 use crate::rules::barrier::SecurityBarrier;
@@ -142,14 +142,7 @@ impl<'a> BranchPlanner<'a> {
         let mut items: Vec<Expr> = input.schema().columns().into_iter().map(Expr::Column).collect();
         let rows = outer_rows_of(input, std::slice::from_ref(&expr), self.names)?.copied_if(true)?.with_guard(guard);
         let mut results = Results::new(&rows, self.has_as_of_joins);
-        let subquery = match &mut expr {
-            Expr::ScalarSubquery(scalar) => Some(&mut scalar.subquery),
-            Expr::Exists(exists) => Some(&mut exists.subquery.subquery),
-            Expr::InSubquery(membership) => Some(&mut membership.subquery.subquery),
-            Expr::SetComparison(comparison) => Some(&mut comparison.subquery.subquery),
-            _ => None,
-        };
-        match subquery {
+        match subquery_plan_mut(&mut expr) {
             Some(plan) if outer_columns(plan)?.is_empty() => *plan = Arc::new(gated(LogicalPlan::clone(plan), &rows)?),
             _ => expr = results.result_of(expr)?,
         }

@@ -22,22 +22,32 @@ const SUBQUERY_LEVELS_MAX: usize = 4;
 pub(super) const CHAINED_SUBQUERIES_MAX: usize = 24;
 
 /// A column of the outer query, with the type that it was planned with.
-pub(super) type OuterColumn = (Column, FieldRef);
+pub(crate) type OuterColumn = (Column, FieldRef);
 
 /// The outer columns that a plan names, without duplicates.
-pub(super) fn outer_columns(plan: &LogicalPlan) -> Result<Vec<OuterColumn>> {
+pub(crate) fn outer_columns(plan: &LogicalPlan) -> Result<Vec<OuterColumn>> {
     let mut finder = Finder::default();
     finder.plan(plan)?;
     Ok(finder.found)
 }
 
 /// The expression's own subquery. Subqueries of its operands do not count.
-pub(super) fn subquery_of(expr: &Expr) -> Option<&Subquery> {
+pub(crate) fn subquery_of(expr: &Expr) -> Option<&Subquery> {
     match expr {
         Expr::ScalarSubquery(subquery)
         | Expr::Exists(Exists { subquery, .. })
         | Expr::InSubquery(InSubquery { subquery, .. })
         | Expr::SetComparison(SetComparison { subquery, .. }) => Some(subquery),
+        _ => None,
+    }
+}
+
+pub(crate) fn subquery_plan_mut(expr: &mut Expr) -> Option<&mut Arc<LogicalPlan>> {
+    match expr {
+        Expr::ScalarSubquery(subquery)
+        | Expr::Exists(Exists { subquery, .. })
+        | Expr::InSubquery(InSubquery { subquery, .. })
+        | Expr::SetComparison(SetComparison { subquery, .. }) => Some(&mut subquery.subquery),
         _ => None,
     }
 }
@@ -49,6 +59,10 @@ pub(crate) fn has_subquery(expr: &Expr) -> bool {
 
 /// Whether subqueries nest too deep to be copied, or to be left to DataFusion.
 pub(crate) fn has_deep_subquery(expr: &Expr) -> bool {
+    nests_deeper_than(expr, SUBQUERY_LEVELS_MAX)
+}
+
+pub(crate) fn nests_deeper_than(expr: &Expr, levels: usize) -> bool {
     fn search(expr: &Expr, levels: usize) -> Result<TreeNodeRecursion> {
         expr.apply(|part| match subquery_of(part) {
             None => Ok(TreeNodeRecursion::Continue),
@@ -56,7 +70,7 @@ pub(crate) fn has_deep_subquery(expr: &Expr) -> bool {
             Some(inner) => inner.subquery.apply(|node| node.apply_exprs(|expr| search(expr, levels - 1))),
         })
     }
-    matches!(search(expr, SUBQUERY_LEVELS_MAX), Ok(TreeNodeRecursion::Stop))
+    matches!(search(expr, levels), Ok(TreeNodeRecursion::Stop))
 }
 
 /// Whether two runs of a subquery may pick different rows.

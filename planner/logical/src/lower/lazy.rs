@@ -1,0 +1,88 @@
+//! Lazy plans, for a statement whose ordinary plan has failed on a value. They evaluate a partial function as late as
+//! PostgreSQL does. Their subqueries are in `subplans`, and the columns of their views in `pull_up`.
+
+use datafusion::common::ScalarValue;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit};
+use meridian_fragment::TreeWalk;
+use meridian_planner_base::evaluation::PlanHazards;
+use meridian_planner_binder::tree::Query;
+
+use super::subqueries::scalar;
+use super::value::joined;
+use super::{Lowering, Result, Rows, filtered, one_row};
+use crate::rules::barrier::SecurityBarrier;
+use crate::rules::partial_functions::{has_partial, is_partial, is_partial_node};
+
+impl Lowering<'_> {
+    pub(crate) fn hazards(&self, plan: &LogicalPlan) -> Result<PlanHazards> {
+        let (mut may_fail, mut has_join, mut has_limit, mut has_cte, mut may_sort) =
+            (false, false, false, false, false);
+        plan.apply(|node| {
+            may_fail = may_fail || is_partial_node(node);
+            match node {
+                LogicalPlan::Join(join) => {
+                    (has_join, may_fail) = (true, may_fail || join.filter.iter().any(is_partial))
+                }
+                LogicalPlan::Limit(_) => has_limit = true,
+                LogicalPlan::MaterializedCte(_) => has_cte = true,
+                LogicalPlan::Sort(_)
+                | LogicalPlan::Window(_)
+                | LogicalPlan::Distinct(_)
+                | LogicalPlan::Aggregate(_) => may_sort = true,
+                _ => {}
+            }
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+        Ok(PlanHazards {
+            is_speculative: self.is_speculative
+                || may_fail && (self.has_subqueries || has_cte || has_join && has_limit),
+            fails_in_batches: may_fail && !may_sort,
+            has_effects: self.has_effects,
+        })
+    }
+
+    /// Keeps the joins of a later branch of a union from running before a limit has asked for their rows.
+    pub(super) fn lazy_branch(&mut self, plan: LogicalPlan) -> Result<LogicalPlan> {
+        let waits = self.is_lazy
+            && plan.exists(|node| Ok(matches!(node, LogicalPlan::Join(_))))?
+            && self.stands_alone(&plan)?;
+        if waits { self.buffered(plan, Self::subplan_table) } else { Ok(plan) }
+    }
+
+    /// Evaluates a LATERAL query with LIMIT 1 as a scalar subquery for its row.
+    pub(super) fn lazy_first_row(&mut self, rows: Rows, query: &Query) -> Result<Rows> {
+        let Some(limit) = query.limit.as_ref().filter(|limit| self.is_lazy && limit.is_constant()) else {
+            return Ok(rows);
+        };
+        let limit = self.value(limit)?;
+        let is_single = self.folded(limit).literal() == Some(&ScalarValue::Int64(Some(1))) && !query.with_ties;
+        if !is_single || rows.columns.is_empty() || !self.names_outer_columns(&rows.plan) || !has_partial(&rows.plan) {
+            return Ok(rows);
+        }
+        self.has_subqueries = true;
+        let width = rows.columns.len();
+        let record = self.row(lit(true), rows.columns)?;
+        let first = scalar(self.project(rows.plan, vec![("row", record)])?);
+        let first = self.place_subquery(first, query)?;
+        let Rows { plan, columns } = self.extend(one_row(), "row", vec![first])?;
+        let fields = (0..width).map(|position| self.field(columns[0].clone(), position)).collect::<Result<_>>()?;
+        Ok(Rows { plan: filtered(plan, columns[0].expr.clone().is_not_null())?, columns: fields })
+    }
+}
+
+/// Takes out the partial terms of a join's condition, except for possible keys.
+pub(super) fn take_late_terms(terms: &mut Vec<Expr>) -> Vec<Expr> {
+    let may_be_key = |term: &Expr| match term {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
+            left.any_column_refs() && right.any_column_refs()
+        }
+        _ => false,
+    };
+    terms.extract_if(.., |term| is_partial(term) && !may_be_key(term)).collect()
+}
+
+/// A filter that no rule moves into the plan.
+pub(super) fn filter_late(plan: LogicalPlan, terms: Vec<Expr>) -> Result<LogicalPlan> {
+    if terms.is_empty() { Ok(plan) } else { filtered(SecurityBarrier::above(plan), joined(terms, Operator::And)) }
+}

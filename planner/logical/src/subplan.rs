@@ -1,0 +1,63 @@
+//! A subplan is a part of a query that is optimized and run by itself, when its rows are first needed. The plan around
+//! it sees only a table or a call. So no rule walks into it, and no join makes it run early or again.
+
+mod call;
+mod table;
+
+use std::fmt;
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::LogicalPlan;
+use futures::future::BoxFuture;
+use meridian_fragment::TreeWalk;
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::RowStream;
+use meridian_planner_base::supervision::interruptible;
+
+pub(crate) use self::call::{SubplanCall, SubplanCallOptions};
+pub(crate) use self::table::SubplanTable;
+use crate::passes::{SpecialCalls, join_subqueries, optimize};
+use crate::serial::{Batching, Serial};
+
+/// Runs subplans for the statements of a session.
+pub trait SubplanRunner: fmt::Debug + Send + Sync {
+    fn base_state(&self) -> &SessionState;
+
+    /// Starts an optimized plan.
+    fn start<'a>(
+        &'a self,
+        plan: &'a LogicalPlan,
+        environment: &'a Environment,
+    ) -> BoxFuture<'a, Result<RowStream, SqlError>>;
+
+    /// Blocks the thread until `work` is done, or its statement must stop.
+    fn block_on(&self, work: BoxFuture<'_, Result<(), SqlError>>) -> Result<(), SqlError>;
+}
+
+#[derive(Clone)]
+pub(crate) struct SubplanContext {
+    pub runner: Arc<dyn SubplanRunner>,
+    pub environment: Arc<Environment>,
+    pub calls: SpecialCalls,
+}
+
+impl SubplanContext {
+    async fn start(&self, plan: LogicalPlan) -> Result<RowStream, SqlError> {
+        let base = self.runner.base_state();
+        let plan = interruptible(|| join_subqueries(plan, base, &self.environment))?;
+        let plan = with_serial_calls(optimize(plan, base, self.calls)?)?;
+        self.runner.start(&plan, &self.environment).await
+    }
+}
+
+/// Keeps nested calls on the thread of their caller. Each partition of each level would block one more.
+fn with_serial_calls(plan: LogicalPlan) -> datafusion::common::Result<LogicalPlan> {
+    let serial = plan.transform_up(|node| match node.expressions().iter().any(SubplanCall::is_within) {
+        true => node.map_children(|input| Ok(Transformed::yes(Serial::rebatch(input, Batching::Unchanged)))),
+        false => Ok(Transformed::no(node)),
+    });
+    serial.data()
+}

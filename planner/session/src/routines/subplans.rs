@@ -1,0 +1,88 @@
+//! Runs the subplans of a session's statements.
+
+use std::cell::Cell;
+use std::pin::pin;
+use std::sync::Arc;
+
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::execute_stream;
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt};
+use meridian_planner_base::environment::Environment;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::RowStream;
+use meridian_planner_base::supervision::{Limits, block_on};
+use meridian_planner_logical::subplan::SubplanRunner;
+use meridian_planner_physical::joins::{Options, prepare};
+use meridian_planner_physical::table::survey_tables;
+use meridian_planner_physical::texts::texts_of;
+use meridian_planner_plpgsql::executor::with_stack;
+use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
+use tokio::sync::SemaphorePermit;
+
+use super::host::BLOCKING_CALLS;
+use super::state::SessionHost;
+use crate::plan_cache::has_join;
+use crate::stream::cancellable;
+
+thread_local! {
+    static IS_BLOCKED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The permit of a thread that waits for a subplan. Nested subplans on that thread need no further one.
+struct BlockedThread {
+    _permit: SemaphorePermit<'static>,
+}
+
+impl SubplanRunner for SessionHost {
+    fn base_state(&self) -> &SessionState {
+        &self.gateway.base
+    }
+
+    fn start<'a>(
+        &'a self,
+        plan: &'a LogicalPlan,
+        environment: &'a Environment,
+    ) -> BoxFuture<'a, Result<RowStream, SqlError>> {
+        let is_on = |name| environment.settings().is_on(name);
+        let options = Options {
+            leaves: is_on("meridian.enable_leaves"),
+            pushes_joins: is_on("meridian.enable_join_pushdown"),
+            cancel: self.caller().cancel.clone(),
+        };
+        let mut state = self.base_state().clone();
+        // An exchange would move nested subplans to further threads.
+        state.config_mut().options_mut().execution.target_partitions = 1;
+        Box::pin(async move {
+            if has_join(plan)? {
+                survey_tables(plan).await?;
+            }
+            let plan = prepare(state.query_planner().create_physical_plan(plan, &state).await?, options)?;
+            let tasks = self.gateway.tasks_for(texts_of(plan.as_ref()));
+            Ok(execute_stream(plan, tasks)?.map_err(SqlError::from).boxed())
+        })
+    }
+
+    fn block_on(&self, work: BoxFuture<'_, Result<(), SqlError>>) -> Result<(), SqlError> {
+        let _blocked = (!IS_BLOCKED.get()).then(BlockedThread::try_new).transpose()?;
+        let (cancel, pool) = (self.caller().cancel.clone(), Arc::clone(&self.gateway.runtime.memory_pool));
+        let limits = Limits { cancel: cancel.clone(), deadline: None, pool };
+        block_on(limits.run(pin!(cancellable(&cancel, with_stack(work)))))?
+    }
+}
+
+impl BlockedThread {
+    fn try_new() -> Result<Self, SqlError> {
+        let crowded = |_| SqlError::new(INSUFFICIENT_RESOURCES, "too many subqueries are running at once");
+        let permit = BLOCKING_CALLS.try_acquire().map_err(crowded)?;
+        IS_BLOCKED.set(true);
+        Ok(Self { _permit: permit })
+    }
+}
+
+impl Drop for BlockedThread {
+    fn drop(&mut self) {
+        IS_BLOCKED.set(false);
+    }
+}
