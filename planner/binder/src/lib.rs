@@ -28,7 +28,7 @@ type Result<T> = std::result::Result<T, meridian_planner_base::error::SqlError>;
 
 /// Runs one level of a recursion over a tree, on a new stack if the thread's own is nearly full.
 pub fn deeper<T>(level: impl FnOnce() -> T) -> T {
-    const FREE_BYTES_MIN: usize = 256 << 10;
-    const STACK_BYTES: usize = 4 << 20;
+    const FREE_BYTES_MIN: usize = 1 << 20;
+    const STACK_BYTES: usize = 8 << 20;
     stacker::maybe_grow(FREE_BYTES_MIN, STACK_BYTES, level)
 }

@@ -137,6 +137,8 @@ struct Frame {
     is_in_target: bool,
     /// Whether the expression at hand is a LIMIT or an OFFSET.
     is_in_limit: bool,
+    /// Whether the expression at hand is one of very many subqueries in an OR.
+    is_in_long_or: bool,
     /// The last subquery that stands for a row, and its depth. The binder repeats it for each field.
     row_subquery: Option<(Arc<tree::Query>, usize, Value)>,
     ctes: Vec<CteRows>,

@@ -220,9 +220,6 @@ impl<'a> Planning<'a> {
         check_size(&plan)?;
         let hazards = lowering.hazards(&plan)?;
         self.environment.evaluation.note(hazards);
-        if hazards.fails_in_batches && self.environment.evaluation.get().stops_early {
-            plan = with_deferred_errors(plan)?;
-        }
         if lowering.has_subqueries {
             plan = join_subqueries(plan, self.base, &self.environment)?;
         }
@@ -230,7 +227,9 @@ impl<'a> Planning<'a> {
     }
 
     pub fn optimize(&self, planned: Planned) -> Result<LogicalPlan, SqlError> {
-        optimize(planned.plan, self.base, planned.calls)
+        let plan = optimize(planned.plan, self.base, planned.calls)?;
+        let defers_errors = planned.hazards.fails_in_batches && self.environment.evaluation.get().stops_early;
+        Ok(if defers_errors { with_deferred_errors(plan)? } else { plan })
     }
 
     /// Plans an expression over single rows of `schema`. It is not simplified, so all its calls can still be seen.

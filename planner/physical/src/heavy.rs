@@ -39,7 +39,7 @@ use crate::yielding::YieldingExec;
 
 /// Stack size of a thread, the same as for the node's other threads. Plans are traversed recursively, and unused stack
 /// takes no memory.
-const STACK_BYTES: usize = 32 << 20;
+const STACK_BYTES: usize = 128 << 20;
 /// Number of finished batches that may wait for the session.
 const BATCHES_MAX: usize = 2;
 

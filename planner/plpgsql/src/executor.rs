@@ -18,8 +18,8 @@ use meridian_planner_syntax::statement::Statement;
 
 use crate::cache::RoutineCache;
 
-/// Free stack for each statement of a routine. The limits of statements are made for the 32 MiB of a node's threads.
-const STACK_BYTES_MIN: usize = 26 << 20;
+/// Free stack for each statement of a routine. The limits of statements are made for the 128 MiB of a node's threads.
+const STACK_BYTES_MIN: usize = 112 << 20;
 
 pub type SqlFuture<'a, T> = BoxFuture<'a, Result<T, SqlError>>;
 

@@ -39,9 +39,9 @@ use grpc::{Grpc, Services};
 use meridian_datanode::{DataNode, RecoveryService};
 use ports::{Ports, local_address};
 
-/// Stack of every thread. Plans are processed recursively: 2000 operators x 5 KiB = 10 MiB. Unused stack takes no
-/// memory.
-const STACK_BYTES: usize = 32 << 20;
+/// Stack of every thread. Syntax trees are parsed and copied recursively: 1,024 nested queries x 64 KiB = 64 MiB.
+/// Unused stack takes no memory.
+const STACK_BYTES: usize = 128 << 20;
 /// Time after which an idle thread for blocking calls ends. Such threads take turns at running statements, and each
 /// then keeps some MiB of stack. With tokio's ten seconds, the dozens that read a backup's folder would never end.
 const IDLE_THREAD_TIME: Duration = Duration::from_millis(250);

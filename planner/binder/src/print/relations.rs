@@ -1,5 +1,7 @@
 //! Prints FROM, and chooses the names by which expressions find its relations and columns. No alias hides another.
 
+use std::collections::HashSet;
+
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_syntax::name::Name;
 
@@ -29,10 +31,10 @@ impl<'a> Printer<'a> {
     }
 
     fn shown(&self, relation: &Relation) -> Shown {
-        let is_taken = |alias: &str| {
-            let mut others = self.levels.iter().flat_map(|level| &level.relations);
-            others.any(|other| other.alias == alias) || (relation.has_marker && self.column_names.contains(alias))
-        };
+        let others = self.levels.iter().flat_map(|level| &level.relations);
+        let others: HashSet<&str> = others.map(|other| other.alias.as_str()).collect();
+        let is_taken =
+            |alias: &str| others.contains(alias) || (relation.has_marker && self.column_names.contains(alias));
         let alias = unique(if relation.alias.is_empty() { "unnamed" } else { &relation.alias }, is_taken);
         let (before, own) = (self.own_names(&relation.source), self.new_names(&relation.source));
         // A table's columns have aliases only for a whole row, since a list of aliases depends on their positions.

@@ -79,7 +79,8 @@ impl Lowering<'_> {
             }
             Node::And(terms) | Node::Or(terms) => {
                 let op = if matches!(expr.node, Node::And(_)) { Operator::And } else { Operator::Or };
-                Ok(Value::flag(joined(self.values(terms)?.into_iter().map(|term| term.expr).collect(), op)))
+                let terms = if op == Operator::Or { self.alternatives(terms)? } else { self.values(terms)? };
+                Ok(Value::flag(joined(terms.into_iter().map(|term| term.expr).collect(), op)))
             }
             Node::Not(value) => self.negation(value),
             Node::Test(value, test) => self.test(value, *test),

@@ -128,7 +128,7 @@ impl Lowering<'_> {
     fn rows_of(&mut self, source: &Source, relation: &Relation, conditions: &[&tree::Expr]) -> Result<Rows> {
         let columns = &relation.columns;
         match source {
-            Source::Query(query) => self.derived(query, columns).and_then(|rows| self.lazy_first_row(rows, query)),
+            Source::Query(query) => self.derived(query, columns).and_then(|rows| self.lazy_first_rows(rows, query)),
             Source::View { name, query, is_barrier, .. } => {
                 let rows = self.view(name, query, columns)?;
                 Ok(if *is_barrier { Rows { plan: SecurityBarrier::above(rows.plan), ..rows } } else { rows })

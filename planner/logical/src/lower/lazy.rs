@@ -3,7 +3,7 @@
 
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit};
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, LogicalPlanBuilder, Operator, lit};
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::evaluation::PlanHazards;
 use meridian_planner_binder::tree::Query;
@@ -50,22 +50,27 @@ impl Lowering<'_> {
         if waits { self.buffered(plan, Self::subplan_table) } else { Ok(plan) }
     }
 
-    /// Evaluates a LATERAL query with LIMIT 1 as a scalar subquery for its row.
-    pub(super) fn lazy_first_row(&mut self, rows: Rows, query: &Query) -> Result<Rows> {
+    /// Evaluates a LATERAL query with a limit as a scalar subquery: for its only row, or for the array of its rows.
+    pub(super) fn lazy_first_rows(&mut self, rows: Rows, query: &Query) -> Result<Rows> {
         let Some(limit) = query.limit.as_ref().filter(|limit| self.is_lazy && limit.is_constant()) else {
             return Ok(rows);
         };
         let limit = self.value(limit)?;
         let is_single = self.folded(limit).literal() == Some(&ScalarValue::Int64(Some(1))) && !query.with_ties;
-        if !is_single || rows.columns.is_empty() || !self.names_outer_columns(&rows.plan) || !has_partial(&rows.plan) {
+        if rows.columns.is_empty() || !self.names_outer_columns(&rows.plan) || !has_partial(&rows.plan) {
             return Ok(rows);
         }
         self.has_subqueries = true;
         let width = rows.columns.len();
         let record = self.row(lit(true), rows.columns)?;
-        let first = scalar(self.project(rows.plan, vec![("row", record)])?);
+        let records = self.project(rows.plan, vec![("row", record)])?;
+        let first = if is_single { scalar(records) } else { self.array_of_rows(records, Vec::new())? };
         let first = self.place_subquery(first, query)?;
-        let Rows { plan, columns } = self.extend(one_row(), "row", vec![first])?;
+        let Rows { mut plan, mut columns } = self.extend(one_row(), "row", vec![first])?;
+        if let Some(array) = columns[0].expr.try_as_col().filter(|_| !is_single).cloned() {
+            plan = LogicalPlanBuilder::from(plan).unnest_column(array.clone())?.build()?;
+            columns[0] = self.column(array, columns[0].element().clone());
+        }
         let fields = (0..width).map(|position| self.field(columns[0].clone(), position)).collect::<Result<_>>()?;
         Ok(Rows { plan: filtered(plan, columns[0].expr.clone().is_not_null())?, columns: fields })
     }

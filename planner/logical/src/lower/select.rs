@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use datafusion::logical_expr::Operator;
-use datafusion::logical_expr::{Distinct as DistinctPlan, DistinctOn, Expr, LogicalPlan, SortExpr};
+use datafusion::logical_expr::{
+    Distinct as DistinctPlan, DistinctOn, Expr, FetchType, Limit, LogicalPlan, LogicalPlanBuilder, SkipType, SortExpr,
+};
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, Distinct, Node, Order, Query};
@@ -15,15 +17,15 @@ use super::from::after_from;
 use super::keys::Use;
 use super::lazy::{filter_late, take_late_terms};
 use super::limits::sorted;
-use super::sets::has_set;
+use super::sets::{has_set, reading};
 use super::subqueries::is_correlated;
 use super::value::joined;
-use super::{Frame, Lowering, Result, Rows, Value, filtered, one_row};
+use super::{Frame, Lowering, Result, Rows, Value, filtered, lost, one_row};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::guards::may_fail;
 use crate::rules::partial_functions::is_partial;
-use crate::rules::sorted_inputs::keep_sort;
+use crate::rules::sorted_inputs::{ALL_ROWS, keep_sort};
 
 impl Lowering<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<Rows> {
@@ -104,17 +106,17 @@ impl Lowering<'_> {
             _ if is_postponed => self.keys_first(plan, query, keys)?,
             _ => self.targets_first(plan, query, keys, keeps_keys)?,
         };
-        if postponed(query) && calls_for_skipped_rows(query) {
-            plan = self.order_effects(keep_sort(plan)?, query, &mut values)?;
-            Rows { plan, columns: values } = self.extend(plan, "column", values)?;
-        }
         plan = self.limit(plan, query, &order)?;
         values.truncate(query.names.len());
         if postponed(query) && query.sets.is_empty() {
             plan = self.sort_after_subqueries(plan, &mut values, &order)?;
         }
-        if postponed(query) && !calls_for_skipped_rows(query) {
-            plan = self.order_effects(plan, query, &mut values)?;
+        match plan {
+            LogicalPlan::Limit(limit) if postponed(query) && calls_for_skipped_rows(query) => {
+                Rows { plan, columns: values } = self.skip_after_calls(limit, query, values)?;
+            }
+            _ if postponed(query) => plan = self.order_effects(plan, query, &mut values)?,
+            _ => {}
         }
         let mut items: Vec<(&str, Value)> = query.names.iter().map(String::as_str).zip(values).collect();
         if keeps_keys {
@@ -124,6 +126,20 @@ impl Lowering<'_> {
         let mut rows = self.project(plan, items)?;
         let kept = rows.columns.split_off(query.names.len());
         Ok((rows, kept.into_iter().zip(order).map(|(key, sort)| sort.with_expr(key.expr)).collect()))
+    }
+
+    /// Splits a limit, so that the select list runs for the skipped rows too, but for none after the last.
+    fn skip_after_calls(&mut self, limit: Limit, query: &Query, mut values: Vec<Value>) -> Result<Rows> {
+        let (SkipType::Literal(skip), FetchType::Literal(fetch)) = (limit.get_skip_type()?, limit.get_fetch_type()?)
+        else {
+            return Err(lost("a limit"));
+        };
+        let end = fetch.map_or(ALL_ROWS, |fetch| if fetch == 0 { 0 } else { (skip + fetch).min(ALL_ROWS) });
+        let plan = LogicalPlanBuilder::from(limit.input).limit(0, Some(end))?.build()?;
+        let plan = self.order_effects(plan, query, &mut values)?;
+        let Rows { plan, columns } = self.extend(plan, "column", values)?;
+        let plan = reading(columns.iter().map(|column| column.expr.clone())).into_iter().try_fold(plan, filtered)?;
+        Ok(Rows { plan: LogicalPlanBuilder::from(plan).limit(skip, None)?.build()?, columns })
     }
 
     /// Whether a partial function of the select list must wait for ORDER BY and LIMIT. PostgreSQL finds such rows by an
@@ -324,7 +340,9 @@ fn postponed(query: &Query) -> bool {
     let is_late = |(position, target): (usize, &tree::Expr)| {
         !is_key(position) && (has_set(target) || target.volatility() >= Volatility::Volatile)
     };
-    let may_be = (!query.order.is_empty() || has_computed_limit(query) && query.sets.is_empty())
+    let may_be = (!query.order.is_empty()
+        || query.limit.is_some() && calls_for_skipped_rows(query)
+        || has_computed_limit(query) && query.sets.is_empty())
         && query.distinct.is_none()
         && (query.volatility >= Volatility::Volatile || !query.sets.is_empty());
     may_be

@@ -17,6 +17,9 @@ use super::{Lowering, Result, Rows, Value, lost};
 use crate::functions::series::series_table;
 use crate::functions::series_list::series_list;
 
+/// Most steps of nested sets in one plan. The time of planning grows with the square of their number.
+const STEPS_MAX: usize = 16;
+
 impl Lowering<'_> {
     /// Expands the sets that these expressions need. Those of one step go side by side, after those of their arguments.
     pub(super) fn expand_sets<'e>(
@@ -32,13 +35,37 @@ impl Lowering<'_> {
         for expr in exprs {
             self.note_sets(query, expr, &mut steps);
         }
-        for step in steps {
+        let mut unread = if steps.len() > STEPS_MAX { count_readers(query) } else { Vec::new() };
+        for (number, step) in (1_usize..).zip(steps) {
             let calls: Vec<_> = step.iter().map(|index| &query.sets[*index]).collect();
             let rows = self.side_by_side(plan, &calls, false)?;
             self.frame().sets.extend(step.into_iter().zip(rows.columns));
             plan = rows.plan;
+            if !unread.is_empty() {
+                plan = self.without_consumed_sets(plan, &calls, &mut unread)?;
+                if number.is_multiple_of(STEPS_MAX) && self.stands_alone(&plan)? {
+                    plan = self.buffered(plan, Self::subplan_table)?;
+                }
+            }
         }
         Ok(plan)
+    }
+
+    /// Drops the columns of the sets whose last readers are these calls.
+    fn without_consumed_sets(
+        &mut self,
+        plan: LogicalPlan,
+        calls: &[&tree::Expr],
+        unread: &mut [usize],
+    ) -> Result<LogicalPlan> {
+        let mut items: Vec<Expr> = plan.schema().columns().into_iter().map(Expr::Column).collect();
+        for index in calls.iter().copied().flat_map(sets_in) {
+            unread[index] -= 1;
+            if let (0, Some(consumed)) = (unread[index], self.frame().sets.get(&index)) {
+                items.retain(|item| *item != consumed.expr);
+            }
+        }
+        super::projected(plan, items)
     }
 
     /// Adds the open sets of an expression to their steps, and returns the number of steps that it needs.
@@ -189,4 +216,15 @@ pub(super) fn has_set(expr: &tree::Expr) -> bool {
 pub(super) fn reading(values: impl IntoIterator<Item = Expr>) -> Option<Expr> {
     let read = values.into_iter().map(Expr::is_null).reduce(Expr::or)?;
     Some(read.or(datafusion::functions::math::expr_fn::random().lt(lit(2.0))))
+}
+
+/// For each set of a query, the number of expressions that read it.
+fn count_readers(query: &Query) -> Vec<usize> {
+    let mut counts = vec![0; query.sets.len()];
+    query.expressions().into_iter().flat_map(sets_in).for_each(|index| counts[index] += 1);
+    counts
+}
+
+fn sets_in(expr: &tree::Expr) -> impl Iterator<Item = usize> {
+    expr.own_parts().filter_map(|part| if let Node::Set(index) = part.node { Some(index) } else { None })
 }

@@ -5,6 +5,7 @@
 //! | every few levels of a deep nest | the optimizer's time grows faster than the depth of a plan |
 //! | a subquery that reads or changes the state that other calls use | a join would run before or after all of them |
 //! | an uncorrelated volatile subquery of a recursive term | a join would run again in each step |
+//! | a subquery that may fail, in a very long OR | each join would repeat all conditions before it |
 //! | in a lazy plan, each subquery | a join evaluates it for excluded rows |
 
 use std::collections::HashSet;
@@ -22,21 +23,24 @@ use meridian_fragment::PlanWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::deeper;
 use meridian_planner_binder::registry::Volatility;
-use meridian_planner_binder::tree::Query;
+use meridian_planner_binder::tree::{self, Node, Query};
 
 use super::{Lowering, Result, Value, lost, projected};
 use crate::expansion::{check_size, too_complex};
 use crate::rules::decorrelate::{nests_deeper_than, outer_columns, subquery_of, subquery_plan_mut};
 use crate::rules::effects::is_volatile;
+use crate::rules::partial_functions::has_partial;
 use crate::rules::sorted_inputs::{is_sorted, keep_sort};
 use crate::subplan::{SubplanCall, SubplanCallOptions, SubplanContext, SubplanTable};
 
 /// Most levels of subqueries in expressions that are always planned together.
 const JOINED_LEVELS_MAX: usize = 8;
-/// Levels of each subplan in a deeper nest. The time for each level is least at about this number.
+/// Levels of each subplan in a deeper nest. DataFusion's checks double with each level that it sees.
 const SUBPLAN_LEVELS: usize = 3;
 /// Most levels of views, CTEs and subqueries in FROM in one plan. No condition prunes below a cut, so it is rare.
 const DERIVED_LEVELS_MAX: usize = 64;
+/// Most subqueries of an OR that may fail and still become joins.
+const GUARDED_JOINS_MAX: usize = 32;
 /// Most levels of a nest that cannot be cut.
 const UNCUT_LEVELS_MAX: usize = 128;
 
@@ -47,7 +51,10 @@ impl Lowering<'_> {
         let levels_max = JOINED_LEVELS_MAX.saturating_sub(self.subquery_depth).max(SUBPLAN_LEVELS - 1);
         let is_deep = nests_deeper_than(&value.expr, levels_max);
         let is_interleaved = !self.interleaved_accesses(query).is_empty();
-        let is_on_demand = is_interleaved || self.is_lazy || is_deep && query.volatility == Volatility::Effects;
+        let is_on_demand = is_interleaved
+            || self.is_lazy
+            || self.frame().is_in_long_or && has_partial(&plan)
+            || is_deep && query.volatility == Volatility::Effects;
         let is_repeated = self.recursion_depth > 0 && query.volatility >= Volatility::Volatile;
         if !(is_deep || is_on_demand || is_repeated) {
             return Ok(value);
@@ -62,6 +69,17 @@ impl Lowering<'_> {
         }
         let call = self.subplan_call(value)?;
         if is_interleaved { self.on_single_rows(call) } else { Ok(call) }
+    }
+
+    /// The terms of an OR.
+    pub(super) fn alternatives(&mut self, terms: &[tree::Expr]) -> Result<Vec<Value>> {
+        let has_subquery = |term: &&tree::Expr| term.own_parts().any(|part| matches!(part.node, Node::Subquery(..)));
+        let outer = self.frame().is_in_long_or;
+        self.frame().is_in_long_or |=
+            terms.len() > GUARDED_JOINS_MAX && terms.iter().filter(has_subquery).count() > GUARDED_JOINS_MAX;
+        let values = self.values(terms);
+        self.frame().is_in_long_or = outer;
+        values
     }
 
     /// Cuts a deep nest of relations.

@@ -6,7 +6,7 @@ use arrow::datatypes::DataType;
 use datafusion::common::{ScalarValue, Spans};
 use datafusion::functions::core::r#struct;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
-use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, Subquery, lit};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, SortExpr, Subquery, lit};
 use meridian_planner_binder::registry::{Comparison, Implementation, Volatility};
 use meridian_planner_binder::tree::{self, Call, Node, Query, Sublink};
 use meridian_planner_binder::types::Type;
@@ -21,6 +21,9 @@ use crate::functions::quantified::quantified;
 use crate::rules::decorrelate::outer_columns;
 use crate::rules::partial_functions::has_partial;
 use crate::rules::sorted_inputs::keep_order;
+
+/// Most fields of a comparison that DataFusion sees. It rebuilds the comparison for each constant field.
+const VISIBLE_FIELDS_MAX: usize = 16;
 
 impl Lowering<'_> {
     pub(super) fn sublink(&mut self, sublink: &Sublink, query: &Query) -> Result<Value> {
@@ -53,16 +56,20 @@ impl Lowering<'_> {
             }
             Sublink::Array => {
                 let (rows, order) = self.apart(|lowering| lowering.sorted_query(query, true))?;
-                let mut sink = Sink::default();
-                let array =
-                    self.emit(&mut sink, "array_agg", rows.columns, &Clauses { order, ..Clauses::default() })?;
-                let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(rows.plan), Vec::new(), sink.calls)?);
-                self.project(keep_order(plan)?, vec![("array", array)]).map(scalar)
+                self.array_of_rows(rows, order)
             }
             Sublink::Quantified { values, comparison, is_all } => {
                 self.quantified_query(values, *comparison, *is_all, query)
             }
         }
+    }
+
+    /// A subquery for the array of the rows; NULL if there are none.
+    pub(super) fn array_of_rows(&mut self, rows: Rows, order: Vec<SortExpr>) -> Result<Value> {
+        let mut sink = Sink::default();
+        let array = self.emit(&mut sink, "array_agg", rows.columns, &Clauses { order, ..Clauses::default() })?;
+        let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(rows.plan), Vec::new(), sink.calls)?);
+        self.project(keep_order(plan)?, vec![("array", array)]).map(scalar)
     }
 
     /// All fields must come from one run. Equal plans become one join, but each lowering makes up new names.
@@ -98,7 +105,9 @@ impl Lowering<'_> {
         if by_fields {
             let holds =
                 compare_fields(outer.into_iter().zip(inner.into_iter().map(|(_, key)| key.expr)).collect(), comparison);
-            let answers = subquery(self.project(plan, vec![("holds", Value::flag(holds))])?.plan);
+            let holds =
+                if values.len() > VISIBLE_FIELDS_MAX { self.opaque(Value::flag(holds))? } else { Value::flag(holds) };
+            let answers = subquery(self.project(plan, vec![("holds", holds)])?.plan);
             return Ok(Value::flag(Expr::InSubquery(InSubquery::new(Box::new(lit(!is_all)), answers, is_all))));
         }
         let rows = subquery(self.project(plan, inner)?.plan);

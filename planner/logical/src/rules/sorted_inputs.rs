@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::functions::math::expr_fn::random;
 use datafusion::logical_expr::{
     Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCtePlan,
-    Window, WindowFunctionDefinition,
+    Window, WindowFunctionDefinition, lit,
 };
 use meridian_fragment::TreeWalk;
 
@@ -76,9 +77,13 @@ fn ordered_window(window: &Window) -> Result<Option<LogicalPlan>> {
     Ok(Some(LogicalPlan::Window(Window::try_new(calls, Arc::new(rows.plan))?)))
 }
 
-/// Lets a plan return the rows before a failing one, as any plan below a limit does.
+/// Lets an optimized plan return the rows before a failing one, as any plan below a limit does.
 pub(crate) fn with_deferred_errors(plan: LogicalPlan) -> Result<LogicalPlan> {
-    LogicalPlanBuilder::from(plan).limit(0, Some(ALL_ROWS))?.build()
+    // A limit would move below a select list, but it moves below no filter.
+    let is_filter = matches!(plan, LogicalPlan::Filter(_));
+    let rows = LogicalPlanBuilder::from(plan);
+    let rows = if is_filter { rows } else { rows.filter(random().lt(lit(2.0)))? };
+    rows.limit(0, Some(ALL_ROWS))?.build()
 }
 
 /// Keeps the sort at the top of a plan, whatever comes to read its rows.

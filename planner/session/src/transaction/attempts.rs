@@ -156,12 +156,7 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         // A statement at a snapshot that others have chosen would meet the same conflict again.
         if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned().is_some()) {
-            loop {
-                match Box::pin(self.attempt(statement, parameters, cancel)).await {
-                    Err(error) if matches!(statement, Statement::Query(_)) && self.turns_lazy(statement, &error) => {}
-                    result => return result,
-                }
-            }
+            return Box::pin(self.attempt_at_fixed_snapshot(statement, parameters, cancel)).await;
         }
         let cursor_mark = self.cursors.mark();
         let mut attempts = 0;
@@ -185,6 +180,26 @@ impl Session {
             }
             cancellable(cancel, Box::pin(self.wait_for_turn(attempts))).await?;
         }
+    }
+
+    /// Runs a statement again only if an excluded row may have caused its error.
+    async fn attempt_at_fixed_snapshot(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let is_query = matches!(statement, Statement::Query(_));
+        let mark =
+            self.transaction.as_mut().filter(|open| !is_query && open.pinned().is_none()).map(OpenTransaction::mark);
+        match Box::pin(self.attempt(statement, parameters, cancel)).await {
+            Err(error) if (is_query || mark.is_some()) && self.turns_lazy(statement, &error) => {}
+            result => return result,
+        }
+        if let Some(mark) = mark {
+            self.go_back(mark).await?;
+        }
+        Box::pin(self.attempt(statement, parameters, cancel)).await
     }
 
     async fn run_alone(
