@@ -104,7 +104,7 @@ async fn each_kind_of_expression_is_answered_at_any_size() {
 #[tokio::test]
 async fn a_thousand_levels_give_their_value() {
     let (node, sql) = start().await;
-    for (template, expected) in [("n{ + #}", "500501"), ("{abs(}-n{)}", "1")] {
+    for (template, expected) in [("n{ + #}", "500501"), ("{abs(}-n{)}", "1"), ("{(SELECT }n{)}", "1")] {
         let query = format!("SELECT {} FROM h WHERE n = 1 ORDER BY 1", grown(template, 1000));
         assert_eq!(sql.one(&query).await, expected, "{template}");
     }
@@ -136,12 +136,13 @@ async fn what_nests_too_deep_is_refused_soon() {
         format!("SELECT {}{inner}{} FROM h", open.repeat(levels), close.repeat(levels))
     };
     for statement in [
-        nested("(SELECT ", "1", ")", 200),
-        grown("{SELECT n FROM (}SELECT n FROM h{) x}", 1000),
+        nested("(SELECT ", "1", ")", 1025),
+        grown("{SELECT n FROM (}SELECT n FROM h{) x}", 1025),
+        grown("WITH c AS MATERIALIZED (TABLE h) {SELECT n FROM c WHERE n IN (}1{)}", 200),
         nested("NOT (", "true", ")", 5000),
         nested("", "n", " + 1", 5000),
         nested("", "n", "::text || 'a'", 5000),
-        format!("SELECT {}true{} FROM h", "n IN (SELECT n FROM h WHERE ".repeat(200), ")".repeat(200)),
+        format!("SELECT {}true{} FROM h", "n IN (SELECT n FROM h WHERE ".repeat(1025), ")".repeat(1025)),
     ] {
         let begin = Instant::now();
         assert_eq!(sql.fail(&statement).await.0, "54001", "{statement:.80}");

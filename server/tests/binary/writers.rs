@@ -88,6 +88,16 @@ async fn a_queue_gives_each_job_to_one_taker() {
 }
 
 #[tokio::test]
+async fn a_lateral_subquery_locks_the_rows_that_it_returns() {
+    let node = Node::start();
+    let (sql, other) = (node.connect().await, node.connect().await);
+    sql.run("CREATE TABLE jobs AS SELECT id FROM generate_series(1, 3) id").await;
+    sql.run("BEGIN").await;
+    sql.run("SELECT FROM jobs a LEFT JOIN LATERAL (SELECT FROM jobs WHERE id = 2 * a.id FOR UPDATE) b ON true").await;
+    assert_eq!(other.rows("SELECT id FROM jobs ORDER BY id FOR UPDATE SKIP LOCKED").await, ["1", "3"]);
+}
+
+#[tokio::test]
 async fn repeatable_read_does_not_write_over_rows_that_it_cannot_see() {
     let node = Node::start();
     let (sql, other) = (node.connect().await, node.connect().await);
