@@ -443,3 +443,20 @@ pub(crate) fn is_isnull_word(token: &TokenWithSpan) -> bool {
     let Token::Word(word) = &token.token else { return false };
     word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull")
 }
+
+/// Parses a deep nest on a stack of its own. Unoptimised, one level can take more than sqlparser's guard keeps free.
+pub(crate) fn with_parser_stack<T>(tokens: &[TokenWithSpan], parse: impl FnOnce() -> T) -> T {
+    const SHALLOW_LEVELS_MAX: usize = 128;
+    // About 3,000 recursions x 160 KiB. Unused stack takes no memory.
+    const STACK_BYTES: usize = 512 << 20;
+    let mut depth = 0_usize;
+    let is_deep = tokens.iter().any(|token| {
+        match token.token {
+            Token::LParen => depth += 1,
+            Token::RParen => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth > SHALLOW_LEVELS_MAX
+    });
+    if is_deep { stacker::grow(STACK_BYTES, parse) } else { parse() }
+}

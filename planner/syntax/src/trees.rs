@@ -11,7 +11,7 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
 use crate::ambiguous_words::{TextOrigin, fold_join_words};
 use crate::current_database::{check_database, written_databases};
-use crate::dialect::Postgres;
+use crate::dialect::{Postgres, with_parser_stack};
 use crate::foreign_clauses::check_clauses;
 pub use crate::foreign_clauses::has_aggregate_clause;
 use crate::name::Name;
@@ -61,7 +61,7 @@ fn expression_from(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Expr, Sq
     let mut parser = Parser::new(&dialect)
         .with_recursion_limit(RECURSION_MAX)
         .with_tokens_with_locations(respelled_queries(respelled(with_selects(tokens))));
-    parser.parse_expr().map_err(|error| parser_error(text, tokens, &error))
+    with_parser_stack(tokens, || parser.parse_expr()).map_err(|error| parser_error(text, tokens, &error))
 }
 
 /// An expression without its outer parentheses. Catalogs add a pair, so each dump and restore would add one more.
@@ -108,7 +108,7 @@ fn statement_from(origin: TextOrigin, text: &str, tokens: &[TokenWithSpan]) -> R
         fold_join_words(&mut spelt);
     }
     let mut parser = Parser::new(&dialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(spelt);
-    let mut statement = parser.parse_statement().map_err(|error| parser_error(text, tokens, &error))?;
+    let mut statement = with_parser_stack(tokens, || parser.parse_statement()).map_err(|error| parser_error(text, tokens, &error))?;
     let next = parser.peek_token();
     if next.token != Token::EOF {
         let token = tokens.iter().find(|token| token.span == next.span);

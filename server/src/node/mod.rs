@@ -39,7 +39,7 @@ use grpc::{Grpc, Services};
 use meridian_datanode::{DataNode, RecoveryService};
 use ports::{Ports, local_address};
 
-/// Stack of every thread. Syntax trees are parsed and copied recursively: 1,024 nested queries x 64 KiB = 64 MiB.
+/// Stack of every thread. Syntax trees are copied recursively: 1,024 nested queries x 64 KiB = 64 MiB.
 /// Unused stack takes no memory.
 const STACK_BYTES: usize = 128 << 20;
 /// Time after which an idle thread for blocking calls ends. Such threads take turns at running statements, and each
