@@ -108,7 +108,8 @@ fn statement_from(origin: TextOrigin, text: &str, tokens: &[TokenWithSpan]) -> R
         fold_join_words(&mut spelt);
     }
     let mut parser = Parser::new(&dialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(spelt);
-    let mut statement = with_parser_stack(tokens, || parser.parse_statement()).map_err(|error| parser_error(text, tokens, &error))?;
+    let mut statement =
+        with_parser_stack(tokens, || parser.parse_statement()).map_err(|error| parser_error(text, tokens, &error))?;
     let next = parser.peek_token();
     if next.token != Token::EOF {
         let token = tokens.iter().find(|token| token.span == next.span);

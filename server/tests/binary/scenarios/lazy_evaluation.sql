@@ -67,9 +67,9 @@ SELECT dev, sum((SELECT id FROM t WHERE 100 / v > time LIMIT 1)) FROM m GROUP BY
 SELECT dev FROM d WHERE EXISTS (SELECT FROM m WHERE m.dev = d.dev AND EXISTS (SELECT FROM t WHERE 100 / v > d.dev +
   time));
 SELECT (SELECT value::int FROM m WHERE dev = d.dev AND time <= d.dev + 5 AND value::int > 0 ORDER BY time DESC LIMIT 1)
-  FROM d;
+  FROM d ORDER BY dev;
 SELECT * FROM d LEFT JOIN LATERAL (SELECT time, value FROM m WHERE dev = d.dev AND time <= d.dev + 5 AND value::int > 0
-  ORDER BY time DESC LIMIT 1) x ON true;
+  ORDER BY time DESC LIMIT 1) x ON true ORDER BY dev;
 SELECT * FROM d, LATERAL (SELECT id FROM t WHERE 200 / v > d.dev LIMIT 2) x;
 
 -- Readers that stop early.

@@ -74,10 +74,11 @@ SELECT (v ISNULL) ISNULL, 'ab' ~ 'a' = true, 'a' ~ ANY (ARRAY['a']), id = ANY (A
 
 SELECT x.id FROM t, LATERAL (SELECT id FROM t u WHERE u.id = t.id FOR UPDATE) x;
 SELECT * FROM t LEFT JOIN LATERAL (SELECT time FROM m WHERE dev = id ORDER BY time DESC LIMIT 1 FOR SHARE NOWAIT) x ON
-  true;
+  true ORDER BY id;
 SELECT x FROM t, LATERAL (SELECT time FROM m JOIN t u ON u.id = dev WHERE u.id = t.id FOR UPDATE OF m SKIP LOCKED) x;
 DELETE FROM m WHERE time IN (SELECT time FROM t, LATERAL (SELECT time FROM m WHERE dev = id ORDER BY time LIMIT 1 FOR
-  UPDATE) x) RETURNING time;
+  UPDATE) x);
+SELECT time FROM m;
 SELECT interval '2600000 hours' = interval '1 hour' * 2600000, extract(epoch FROM interval '-2600000 hours 1 us'), make_interval(hours => 2600000) = interval '1300000 hours' + interval '1300000 hours';
 SELECT interval '1 hour' * 1e12;
 --> error 22008
