@@ -33,7 +33,7 @@ pub fn catalog_parameters(query: &Query) -> Vec<(usize, CatalogType)> {
     let Some(tree) = query.parsed() else { return Vec::new() };
     let mut found = Vec::new();
     let _: ControlFlow<()> = visit_expressions(tree.as_ref(), |expr| {
-        if let Expr::Cast { expr, data_type, .. } = expr
+        if let Expr::Cast { expr, data_type, kind: _, format: _ } = expr
             && let (Some(number), Some(catalog_type)) = (parameter(expr), CatalogType::of_cast(data_type))
             && !catalog_type.is_named()
         {

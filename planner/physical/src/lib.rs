@@ -6,6 +6,7 @@
 pub mod operators;
 pub mod prune;
 mod gathered;
+mod wide_limits;
 pub mod source;
 pub mod statistics;
 mod yielding;

@@ -33,6 +33,7 @@ use tracing::debug;
 
 use crate::gathered::run_gathered;
 use crate::prune::{Target, route};
+use crate::wide_limits::with_wide_limits;
 
 /// How long a fragment that reached the wrong node is retried with newer catalog views. After that the client gets the
 /// error.
@@ -98,10 +99,11 @@ impl Fragment for PlannedFragment {
             return Ok(bytes.clone());
         }
         // Only allowed operators are moved into fragments. So encoding fails only if the plan is nested too deeply.
-        let bytes = encode(&self.plan).map_err(|error| Refusal::Statement {
-            sqlstate: STATEMENT_TOO_COMPLEX.to_owned(),
-            message: format!("statement too complex: {}", error.strip_backtrace()),
-        })?;
+        let bytes =
+            with_wide_limits(&self.plan).and_then(|plan| encode(&plan)).map_err(|error| Refusal::Statement {
+                sqlstate: STATEMENT_TOO_COMPLEX.to_owned(),
+                message: format!("statement too complex: {}", error.strip_backtrace()),
+            })?;
         Ok(self.encoded.get_or_init(|| Bytes::from(bytes)).clone())
     }
 }
