@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use datafusion::logical_expr::Operator;
-use datafusion::logical_expr::{Distinct as DistinctPlan, DistinctOn, Expr, LogicalPlan, SortExpr};
+use datafusion::logical_expr::{
+    Distinct as DistinctPlan, DistinctOn, Expr, FetchType, Limit, LogicalPlan, LogicalPlanBuilder, SkipType, SortExpr,
+};
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, Distinct, Node, Order, Query};
@@ -13,16 +15,17 @@ use meridian_planner_binder::types::Type;
 use super::ctes::with_ctes;
 use super::from::after_from;
 use super::keys::Use;
+use super::lazy::{filter_late, take_late_terms};
 use super::limits::sorted;
-use super::sets::has_set;
+use super::sets::{has_set, reading};
 use super::subqueries::is_correlated;
 use super::value::joined;
-use super::{Frame, Lowering, Result, Rows, Value, filtered, one_row};
+use super::{Frame, Lowering, Result, Rows, Value, filtered, lost, one_row};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::guards::may_fail;
 use crate::rules::partial_functions::is_partial;
-use crate::rules::sorted_inputs::keep_sort;
+use crate::rules::sorted_inputs::{ALL_ROWS, keep_sort};
 
 impl Lowering<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<Rows> {
@@ -69,14 +72,19 @@ impl Lowering<'_> {
         let (mut terms, mut has_gate) = (Vec::with_capacity(written.len()), false);
         for term in written {
             let expr = self.ordered_value(term)?.expr;
-            has_gate |= has_subquery(&expr) && !term.reads_level(0);
+            has_gate |= self.frames.len() == 1 && has_subquery(&expr) && !term.reads_level(0);
             terms.push(expr);
         }
         if terms.iter().any(is_partial) {
             // The optimizer computes a repeated part of the first term in advance, for all rows.
             terms.sort_by_cached_key(|term| may_fail(term, plan.schema()));
+            if self.is_lazy {
+                terms.sort_by_cached_key(Expr::any_column_refs);
+                let late = if query.relations.len() > 1 { take_late_terms(&mut terms) } else { Vec::new() };
+                return filter_late(filtered(plan, joined(terms, Operator::And))?, late);
+            }
             // PostgreSQL checks a term without columns before it reads a row. Here its subquery becomes a join.
-            if has_gate && self.frames.len() == 1 && query.relations.len() == 1 {
+            if has_gate && query.relations.len() == 1 {
                 let late: Vec<Expr> = terms.extract_if(.., |term| !has_subquery(term) && is_partial(term)).collect();
                 plan = SecurityBarrier::above(filtered(plan, joined(terms, Operator::And))?);
                 terms = late;
@@ -103,8 +111,12 @@ impl Lowering<'_> {
         if postponed(query) && query.sets.is_empty() {
             plan = self.sort_after_subqueries(plan, &mut values, &order)?;
         }
-        if postponed(query) {
-            plan = self.order_effects(plan, query, &mut values)?;
+        match plan {
+            LogicalPlan::Limit(limit) if postponed(query) && calls_for_skipped_rows(query) => {
+                Rows { plan, columns: values } = self.skip_after_calls(limit, query, values)?;
+            }
+            _ if postponed(query) => plan = self.order_effects(plan, query, &mut values)?,
+            _ => {}
         }
         let mut items: Vec<(&str, Value)> = query.names.iter().map(String::as_str).zip(values).collect();
         if keeps_keys {
@@ -114,6 +126,20 @@ impl Lowering<'_> {
         let mut rows = self.project(plan, items)?;
         let kept = rows.columns.split_off(query.names.len());
         Ok((rows, kept.into_iter().zip(order).map(|(key, sort)| sort.with_expr(key.expr)).collect()))
+    }
+
+    /// Splits a limit, so that the select list runs for the skipped rows too, but for none after the last.
+    fn skip_after_calls(&mut self, limit: Limit, query: &Query, mut values: Vec<Value>) -> Result<Rows> {
+        let (SkipType::Literal(skip), FetchType::Literal(fetch)) = (limit.get_skip_type()?, limit.get_fetch_type()?)
+        else {
+            return Err(lost("a limit"));
+        };
+        let end = fetch.map_or(ALL_ROWS, |fetch| if fetch == 0 { 0 } else { (skip + fetch).min(ALL_ROWS) });
+        let plan = LogicalPlanBuilder::from(limit.input).limit(0, Some(end))?.build()?;
+        let plan = self.order_effects(plan, query, &mut values)?;
+        let Rows { plan, columns } = self.extend(plan, "column", values)?;
+        let plan = reading(columns.iter().map(|column| column.expr.clone())).into_iter().try_fold(plan, filtered)?;
+        Ok(Rows { plan: LogicalPlanBuilder::from(plan).limit(skip, None)?.build()?, columns })
     }
 
     /// Whether a partial function of the select list must wait for ORDER BY and LIMIT. PostgreSQL finds such rows by an
@@ -293,13 +319,30 @@ fn has_late_sets(query: &Query, on: &[usize]) -> bool {
     !query.order.is_empty() && query.targets.iter().any(has_set) && !keys.any(|key| has_set(&query.targets[*key]))
 }
 
-/// Whether the select list is computed after the sort.
+/// Whether the select list must also run for the rows before an OFFSET. A subquery in it would lose their order.
+fn calls_for_skipped_rows(query: &Query) -> bool {
+    let mut parts = query.targets.iter().flat_map(tree::Expr::own_parts);
+    query.offset.is_some()
+        && query.volatility == Volatility::Effects
+        && !has_computed_limit(query)
+        && !parts.any(|part| matches!(part.node, Node::Subquery(..) | Node::Set(_)))
+}
+
+/// Whether rows are limited by their numbers, which does not end the input early.
+fn has_computed_limit(query: &Query) -> bool {
+    let mut parts = query.limit.iter().chain(&query.offset).flat_map(tree::Expr::own_parts);
+    query.with_ties || parts.any(|part| matches!(part.node, Node::Subquery(..) | Node::Column(_)))
+}
+
+/// Whether the select list is computed after the sort and the limit.
 fn postponed(query: &Query) -> bool {
     let is_key = |position: usize| query.order.iter().any(|order| order.by == position);
     let is_late = |(position, target): (usize, &tree::Expr)| {
         !is_key(position) && (has_set(target) || target.volatility() >= Volatility::Volatile)
     };
-    let may_be = !query.order.is_empty()
+    let may_be = (!query.order.is_empty()
+        || query.limit.is_some() && calls_for_skipped_rows(query)
+        || has_computed_limit(query) && query.sets.is_empty())
         && query.distinct.is_none()
         && (query.volatility >= Volatility::Volatile || !query.sets.is_empty());
     may_be

@@ -6,7 +6,7 @@ use arrow::datatypes::DataType;
 use datafusion::common::{ScalarValue, Spans};
 use datafusion::functions::core::r#struct;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
-use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, Subquery, lit};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, SortExpr, Subquery, lit};
 use meridian_planner_binder::registry::{Comparison, Implementation, Volatility};
 use meridian_planner_binder::tree::{self, Call, Node, Query, Sublink};
 use meridian_planner_binder::types::Type;
@@ -18,8 +18,12 @@ use super::value::Typed;
 use super::{Frame, Lowering, Result, Rows, Value};
 use crate::functions::or_empty::or_empty;
 use crate::functions::quantified::quantified;
+use crate::rules::decorrelate::outer_columns;
 use crate::rules::partial_functions::has_partial;
 use crate::rules::sorted_inputs::keep_order;
+
+/// Most fields of a comparison that DataFusion sees. It rebuilds the comparison for each constant field.
+const VISIBLE_FIELDS_MAX: usize = 16;
 
 impl Lowering<'_> {
     pub(super) fn sublink(&mut self, sublink: &Sublink, query: &Query) -> Result<Value> {
@@ -27,6 +31,14 @@ impl Lowering<'_> {
             return self.in_frame(Frame::default(), |lowering| lowering.value(&query.targets[0]));
         }
         self.has_subqueries = true;
+        self.subquery_depth += 1;
+        let value = self.subquery_expression(sublink, query);
+        self.subquery_depth -= 1;
+        let value = self.place_subquery(value?, query)?;
+        if *sublink == Sublink::Array { self.invoke(&or_empty(), vec![value]) } else { Ok(value) }
+    }
+
+    fn subquery_expression(&mut self, sublink: &Sublink, query: &Query) -> Result<Value> {
         match sublink {
             Sublink::Value => self.apart(|lowering| lowering.query(query)).map(scalar),
             Sublink::Exists => {
@@ -36,7 +48,7 @@ impl Lowering<'_> {
                     // DataFusion cannot join a subquery without columns.
                     rows = self.project(rows.plan, vec![("found", Value::constant(true))])?;
                 }
-                if has_partial(&rows.plan) && !is_correlated(query) {
+                if has_partial(&rows.plan) && outer_columns(&rows.plan)?.is_empty() {
                     // No later row may fail or have side effects.
                     rows.plan = LogicalPlanBuilder::from(rows.plan).limit(0, Some(1))?.build()?;
                 }
@@ -44,17 +56,20 @@ impl Lowering<'_> {
             }
             Sublink::Array => {
                 let (rows, order) = self.apart(|lowering| lowering.sorted_query(query, true))?;
-                let mut sink = Sink::default();
-                let array =
-                    self.emit(&mut sink, "array_agg", rows.columns, &Clauses { order, ..Clauses::default() })?;
-                let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(rows.plan), Vec::new(), sink.calls)?);
-                let gathered = scalar(self.project(keep_order(plan)?, vec![("array", array)])?);
-                self.invoke(&or_empty(), vec![gathered])
+                self.array_of_rows(rows, order)
             }
             Sublink::Quantified { values, comparison, is_all } => {
                 self.quantified_query(values, *comparison, *is_all, query)
             }
         }
+    }
+
+    /// A subquery for the array of the rows; NULL if there are none.
+    pub(super) fn array_of_rows(&mut self, rows: Rows, order: Vec<SortExpr>) -> Result<Value> {
+        let mut sink = Sink::default();
+        let array = self.emit(&mut sink, "array_agg", rows.columns, &Clauses { order, ..Clauses::default() })?;
+        let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(rows.plan), Vec::new(), sink.calls)?);
+        self.project(keep_order(plan)?, vec![("array", array)]).map(scalar)
     }
 
     /// All fields must come from one run. Equal plans become one join, but each lowering makes up new names.
@@ -90,7 +105,9 @@ impl Lowering<'_> {
         if by_fields {
             let holds =
                 compare_fields(outer.into_iter().zip(inner.into_iter().map(|(_, key)| key.expr)).collect(), comparison);
-            let answers = subquery(self.project(plan, vec![("holds", Value::flag(holds))])?.plan);
+            let holds =
+                if values.len() > VISIBLE_FIELDS_MAX { self.opaque(Value::flag(holds))? } else { Value::flag(holds) };
+            let answers = subquery(self.project(plan, vec![("holds", holds)])?.plan);
             return Ok(Value::flag(Expr::InSubquery(InSubquery::new(Box::new(lit(!is_all)), answers, is_all))));
         }
         let rows = subquery(self.project(plan, inner)?.plan);
@@ -172,6 +189,6 @@ pub(super) fn subquery(plan: LogicalPlan) -> Subquery {
     Subquery { outer_ref_columns: plan.all_out_ref_exprs(), subquery: Arc::new(plan), spans: Spans::new() }
 }
 
-fn scalar(mut rows: Rows) -> Value {
+pub(super) fn scalar(mut rows: Rows) -> Value {
     Value::new(Expr::ScalarSubquery(subquery(rows.plan)), rows.columns.remove(0).data_type)
 }

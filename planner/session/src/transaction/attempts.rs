@@ -7,6 +7,7 @@ use std::time::Duration;
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::evaluation::EvaluationState;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
@@ -55,7 +56,9 @@ impl Session {
             return Ok(outcome);
         }
         let ticket = clock_us().unsigned_abs();
-        match self.retry_policy(statement) {
+        let outer_evaluation = self.evaluation.get();
+        self.evaluation.set(EvaluationState::default());
+        let outcome = match self.retry_policy(statement) {
             RetryPolicy::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,
             policy => {
                 let outer = std::mem::replace(&mut self.ticket, ticket);
@@ -64,7 +67,9 @@ impl Session {
                 self.ticket = outer;
                 outcome
             }
-        }
+        };
+        self.evaluation.set(outer_evaluation);
+        outcome
     }
 
     /// Names every statement, so that a new one does not compile without a policy.
@@ -151,7 +156,7 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         // A statement at a snapshot that others have chosen would meet the same conflict again.
         if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned().is_some()) {
-            return Box::pin(self.attempt(statement, parameters, cancel)).await;
+            return Box::pin(self.attempt_at_fixed_snapshot(statement, parameters, cancel)).await;
         }
         let cursor_mark = self.cursors.mark();
         let mut attempts = 0;
@@ -166,6 +171,7 @@ impl Session {
             match result {
                 Err(error) if error.sqlstate == SERIALIZATION_FAILURE && attempts < ATTEMPTS_MAX => {}
                 Err(error) if mark.is_none() && attempts == 1 && has_lost_race(statement, &error) => {}
+                Err(error) if self.turns_lazy(statement, &error) => {}
                 result => return result,
             }
             self.cursors.end_since(cursor_mark);
@@ -174,6 +180,26 @@ impl Session {
             }
             cancellable(cancel, Box::pin(self.wait_for_turn(attempts))).await?;
         }
+    }
+
+    /// Runs a statement again only if an excluded row may have caused its error.
+    async fn attempt_at_fixed_snapshot(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let is_query = matches!(statement, Statement::Query(_));
+        let mark =
+            self.transaction.as_mut().filter(|open| !is_query && open.pinned().is_none()).map(OpenTransaction::mark);
+        match Box::pin(self.attempt(statement, parameters, cancel)).await {
+            Err(error) if (is_query || mark.is_some()) && self.turns_lazy(statement, &error) => {}
+            result => return result,
+        }
+        if let Some(mark) = mark {
+            self.go_back(mark).await?;
+        }
+        Box::pin(self.attempt(statement, parameters, cancel)).await
     }
 
     async fn run_alone(
