@@ -2,7 +2,7 @@
 //!
 //! Its `clients` run each `script` on the tables of the `schema` and on a `model`, and `checks` compare the two all the
 //! time. No history is kept, only a `summary`, with the runs of background `tasks` and samples to judge `growth`.
-//! Restored `backups` are compared with the model too.
+//! Restored `backups` are compared with the model too, and `bursts` of inserts with their answers.
 //!
 //! Modules in order; each uses only those before it.
 
@@ -16,6 +16,7 @@ mod calls;
 mod application;
 mod checks;
 mod clients;
+mod bursts;
 mod backups;
 
 use std::cell::RefCell;
@@ -102,6 +103,7 @@ impl Life {
         tokio::join!(
             join_all((0..writer_count).map(|number| application.write_on(number, random(number), pause))),
             join_all((0..READERS).map(|number| application.read_on(number, random(writer_count + number), pause))),
+            application.burst_on(),
             application.tick_on(),
             application.operate_on(&self.handing_over),
             join_all(self.store.iter().map(|_| application.restore_on())),

@@ -16,6 +16,7 @@ mod images;
 mod world;
 
 mod key_searches;
+mod shared_syncs;
 
 mod clients;
 

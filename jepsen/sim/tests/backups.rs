@@ -21,7 +21,15 @@ fn every_backup_is_restored_to_the_rows_of_its_timestamp() {
     println!("{} seeds: {all:?}", runs.len());
     if runs.len() as u64 >= SEEDS_MOST {
         use Activity::*;
-        let changes = [CommitOverTwoChunks, RollbackToSavepoint, Compression, AddedColumn, DroppedColumn, Copy];
+        let changes = [
+            CommitOverTwoChunks,
+            SharedSyncOfTwoChunks,
+            RollbackToSavepoint,
+            Compression,
+            AddedColumn,
+            DroppedColumn,
+            Copy,
+        ];
         let captures = [PowerCut, Backup, ResumedBackup, OvertakenCut, CommitHeard, KeptImage, SharedFile];
         let restores = [Restore, EarlierRestore, InterruptedRestore, RefusedImage];
         for activity in changes.into_iter().chain(captures).chain(restores) {

@@ -40,6 +40,8 @@ fn check(seeds: &Seeds) {
             PowerCut,
             FilteredRowGroup,
             ChangedIndexes,
+            SharedSync,
+            DeferredOutcomeRead,
         ]) {
             assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
         }
@@ -59,6 +61,12 @@ fn a_statement_that_breaks_a_rule_of_tombstones_loses_rows_of_the_model() {
         let mut failures = (0..100).filter_map(|seed| run_with_statement_bug(seed, bug).err());
         assert!(failures.any(|what| what.contains("has lost")), "{bug:?} is not caught");
     }
+}
+
+#[test]
+fn a_read_by_key_that_passes_a_tombstone_finds_too_many_rows() {
+    let mut failures = (0..100).filter_map(|seed| run_with_statement_bug(seed, StatementBug::AllColumnsKept).err());
+    assert!(failures.any(|what| what.contains("too many")));
 }
 
 #[test]

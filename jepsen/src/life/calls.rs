@@ -34,7 +34,7 @@ impl Failure {
         self.is_surely_not_applied() || self.code.starts_with("08") || self.code == BROKEN
     }
 
-    fn is_surely_not_applied(&self) -> bool {
+    pub fn is_surely_not_applied(&self) -> bool {
         NOT_APPLIED.iter().any(|code| self.code.starts_with(code))
     }
 }
@@ -63,6 +63,10 @@ async fn run(session: &Session, step: &Step) -> Result<(), Failure> {
             sink.send(Bytes::from(lines.clone())).await?;
             Ok(sink.finish().await.map(drop)?)
         }
+        Step::Read { statement, values } => match query(session, statement).await?.concat() {
+            found if found == *values => Ok(()),
+            found => Err(Failure::new("misread", format!("`{statement}` gives {found:?} instead of {values:?}"))),
+        },
         Step::Refused { statement, code } => match query(session, statement).await {
             Ok(_) => Err(Failure::new("accepted", format!("`{statement}` must fail with {code}"))),
             Err(failure) if failure.code == *code => Ok(()),
@@ -91,11 +95,18 @@ pub async fn read_rows(session: &Session, first_device: i64) -> Result<Vec<Row>,
 pub async fn look_up_rows(session: &Session, first_device: i64) -> Result<Vec<Row>, Failure> {
     let mut parts = vec![(Table::Tenants, format!("device = {first_device}"))];
     parts.extend((first_device..first_device + DEVICES).map(|device| (Table::Devices, format!("device = {device}"))));
+    // Only a statement of its own reads by key, past the writes of other keys (R48).
+    query(session, "BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
+    let mut rows = Vec::new();
+    for part in std::mem::take(&mut parts) {
+        rows.extend(read_parts(session, &[part]).await?);
+    }
     for table in [Table::Readings, Table::Events, Table::Samples] {
         parts
             .extend((0..VALUES).map(|value| (table, format!("value = {value} AND {}", owned("device", first_device)))));
     }
-    read_parts(session, &parts).await
+    rows.extend(read_parts(session, &parts).await?);
+    query(session, "COMMIT").await.map(|_| rows)
 }
 
 /// The rows of tables that meet conditions, at one snapshot.

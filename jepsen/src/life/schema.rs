@@ -78,10 +78,11 @@ pub const AGGREGATES: [Aggregate; 3] = [
 ];
 
 /// Queries for rows that must not exist, each with what such a row means.
-pub const CONSTRAINTS: [(&str, &str); 6] = [
+pub const CONSTRAINTS: [(&str, &str); 7] = [
     ("a key of devices is there twice", "SELECT device FROM devices GROUP BY 1 HAVING count(*) > 1"),
     ("a sequence gave a value twice", "SELECT serial FROM devices GROUP BY 1 HAVING count(*) > 1"),
     ("a key of readings is there twice", "SELECT device, time FROM readings GROUP BY 1, 2 HAVING count(*) > 1"),
+    ("a key of bursts is there twice", "SELECT device, time FROM bursts GROUP BY 1, 2 HAVING count(*) > 1"),
     (
         "a reading has no device",
         "SELECT device, time FROM readings r WHERE NOT EXISTS (SELECT 1 FROM devices d WHERE d.device = r.device)",
@@ -120,6 +121,11 @@ pub fn tables(tenant_count: i64, copies: u8) -> Vec<String> {
         ),
         format!("CREATE TABLE samples (device int NOT NULL, {columns}, UNIQUE (device, time))"),
         format!("CREATE TABLE events (device int NOT NULL, {columns})"),
+        "CREATE TABLE bursts (device int, time int, number int, PRIMARY KEY (device, time))".to_owned(),
+        format!(
+            "SELECT create_hypertable('bursts', 'time', 'device', 2,
+             chunk_time_interval => 1000000, replication_factor => {copies})"
+        ),
     ];
     for (table, slots) in [("readings", 4), ("events", 2), ("samples", 2)] {
         statements.extend([

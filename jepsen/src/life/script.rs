@@ -30,6 +30,11 @@ pub enum Step {
         statement: String,
         lines: String,
     },
+    /// A query that must return these values.
+    Read {
+        statement: String,
+        values: Vec<String>,
+    },
     /// A statement that a constraint must refuse with this SQLSTATE.
     Refused {
         statement: String,
@@ -64,10 +69,11 @@ impl Author<'_> {
         self.run(format!("UPDATE tenants SET value = value + 1 WHERE device = {}", self.first_device));
         self.rows.iter_mut().filter(|row| row.table == Table::Tenants).for_each(|row| row.value += 1);
         for _ in 0..self.random.random_range(1..=3) {
-            match self.random.random_range(0..10) {
+            match self.random.random_range(0..14) {
                 0..4 => self.reload(),
                 4..6 => self.savepoint(),
                 6 => self.break_constraint(),
+                7..11 => self.change_by_keys(),
                 _ => _ = self.change(),
             }
         }
@@ -92,6 +98,31 @@ impl Author<'_> {
             self.run("ROLLBACK TO s");
         }
         self.run("RELEASE s");
+    }
+
+    /// Changes single rows by their keys, which the access node buffers until the commit (R49).
+    fn change_by_keys(&mut self) {
+        for _ in 0..self.random.random_range(1..=4) {
+            let table = self.one_of(&[Table::Devices, Table::Readings, Table::Samples]);
+            let is_recent = |row: &&Row| row.table == table && row.is_kept(self.tick - WRITTEN_TICKS + 1);
+            let recent: Vec<Row> = self.rows.iter().filter(is_recent).copied().collect();
+            let Some(&old) = recent.choose(self.random) else { continue };
+            let time = if table.has_time() { format!(" AND time = {}", old.time) } else { String::new() };
+            let key = format!("device = {}{time}", old.device);
+            if table.has_time() && self.random.random_bool(0.25) {
+                self.delete(table, Condition(key, Box::new(move |row| *row == old)));
+                continue;
+            }
+            let addend = self.random.random_range(0..2);
+            let value = (old.value + addend) % VALUES;
+            self.run(format!("UPDATE {table} SET value = (value + {addend}) % {VALUES} WHERE {key}"));
+            self.rows.iter_mut().filter(|row| **row == old).for_each(|row| row.value = value);
+            // Retention may drop a row of the other tables while a fault holds up the transaction.
+            if table == Table::Devices {
+                let statement = format!("SELECT value FROM devices WHERE {key}");
+                self.steps.push(Step::Read { statement, values: vec![value.to_string()] });
+            }
+        }
     }
 
     /// Deletes rows and adds the same ones again.

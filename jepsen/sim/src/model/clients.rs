@@ -5,8 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arrow::array::Scalar;
 use meridian_client::cluster::twins::Twins;
 use meridian_engine::pace::executor;
+use meridian_engine::shard::PointFilter;
 use meridian_engine::{
     Answer, Answered, Decide, Decision, DeletedRows, Fact, Question, Resolve, Scan, Settled, SortColumn, SortedScan,
     Undo, Want, Write, WriteMode,
@@ -64,11 +66,33 @@ impl World {
             self.end(id, None);
             return Ok(());
         }
+        if holder != ELSEWHERE && self.one_in(3) {
+            return self.commit_with_inserts(primary, chunks, &transaction).await;
+        }
         if self.backups.is_some() {
             self.with_open(id, |open| open.is_ending = true);
             executor::sleep(Duration::from_millis(self.random(100))).await;
         }
         self.finish(primary, id, (!self.one_in(6)).then_some(transaction.max_read)).await.map_err(refused)
+    }
+
+    /// R47: a last row for each chunk travels with the request to commit.
+    async fn commit_with_inserts(
+        &self,
+        primary: &Replica,
+        chunks: &[ChunkId],
+        transaction: &Transaction,
+    ) -> Result<(), String> {
+        let snapshot = self.snapshot();
+        let insert = |chunk| {
+            let change = Change { chunk, removed: Vec::new(), added: vec![self.random_row(transaction.definition)] };
+            let piece = Piece { command: transaction.command, change, deleted: None, spared: Vec::new() };
+            self.request(transaction, snapshot, piece)
+        };
+        let writes = chunks.iter().copied().map(insert).collect::<Result<_, _>>()?;
+        self.dawdle().await;
+        let floor = self.write_and_decide(primary, writes, snapshot.ts).await.map_err(refused)?;
+        self.finish(primary, transaction.id, Some(floor)).await.map_err(refused)
     }
 
     async fn use_savepoint(&self, primary: &Replica, transaction: &mut Transaction) -> Result<(), String> {
@@ -154,7 +178,7 @@ impl World {
             Some(StatementBug::LateTombstone) => tombstone.command = last,
             Some(StatementBug::EarlyRows) => rows.command = read,
             Some(StatementBug::TwinsForgotten) => rows.spared.clear(),
-            None => {}
+            Some(StatementBug::AllColumnsKept) | None => {}
         }
         self.dawdle().await;
         if self.send(primary, transaction, snapshot, tombstone).await? {
@@ -172,27 +196,18 @@ impl World {
         snapshot: Snapshot,
         piece: Piece,
     ) -> Result<bool, String> {
-        let Piece { command, change, deleted, spared } = piece;
-        let (chunk, rows) = (change.chunk, [&change.added[..], &spared[..]].concat());
-        if deleted.is_some() {
+        let (write, change) = self.request(transaction, snapshot, piece)?;
+        let (chunk, kept_columns) = (change.chunk, self.kept_columns(&change));
+        if primary.lacks_outcomes_for(&write) {
             self.log_outcomes(primary, chunk, snapshot.ts).await.map_err(refused)?;
         }
-        let write = Write {
-            chunk,
-            epoch: self.epoch(),
-            transaction: transaction.id,
-            settled: Settled::default(),
-            piece: self.pieces_of(transaction.id).get(&chunk).copied().unwrap_or(0),
-            command,
-            snapshot: snapshot.ts,
-            schema_version: transaction.definition.schema().version,
-            mode: transaction.mode,
-            rows: encode_rows(&transaction.definition.batch(&rows)).map_err(|error| error.to_string())?,
-            deleted: deleted.map(Arc::new),
-        };
         // The change is noted before it is sent, since the power may fail at any moment.
         self.with_open(transaction.id, |open| open.changes.push(change));
-        match primary.write(write).await {
+        let written = async {
+            primary.wait_for_room(&write).await?;
+            primary.append_now(&write, &kept_columns)?.acknowledged().await
+        };
+        match written.await {
             Ok(written) if written.commit.is_some() => self.end(transaction.id, written.commit),
             Ok(written) => {
                 self.with_open(transaction.id, |open| *open.pieces.entry(chunk).or_default() += 1);
@@ -206,6 +221,25 @@ impl World {
             Err(refusal) => return Err(refused(refusal)),
         }
         Ok(true)
+    }
+
+    fn request(&self, transaction: &Transaction, snapshot: Snapshot, piece: Piece) -> Result<(Write, Change), String> {
+        let Piece { command, change, deleted, spared } = piece;
+        let (chunk, rows) = (change.chunk, [&change.added[..], &spared[..]].concat());
+        let write = Write {
+            chunk,
+            epoch: self.epoch(),
+            transaction: transaction.id,
+            settled: Settled::default(),
+            piece: self.pieces_of(transaction.id).get(&chunk).copied().unwrap_or(0),
+            command,
+            snapshot: snapshot.ts,
+            schema_version: transaction.definition.schema().version,
+            mode: transaction.mode,
+            rows: encode_rows(&transaction.definition.batch(&rows)).map_err(|error| error.to_string())?,
+            deleted: deleted.map(Arc::new),
+        };
+        Ok((write, change))
     }
 
     /// An INSERT, a DELETE, an UPDATE that may change nothing, or the removal of a range of times.
@@ -280,7 +314,7 @@ impl World {
         let is_told = |chunk: &ChunkId| *chunk != holder && (commit.is_none() || pieces.contains_key(chunk));
         for chunk in self.chunks.iter().copied().filter(is_told) {
             self.dawdle().await;
-            primary.resolve(Resolve { chunk, epoch, transaction, commit }).await?;
+            primary.start_resolve(Resolve { chunk, epoch, transaction, commit }, commit.is_some())?.await?;
         }
         self.end(transaction, commit);
         Ok(())
@@ -315,11 +349,13 @@ impl World {
         snapshot: Ts,
         own: Option<(TransactionId, CommandId)>,
     ) -> Result<Vec<Row>, Refusal> {
-        let epoch = self.epoch();
-        let resolved = self.commits_of(primary, &primary.begin_read(chunk, epoch, snapshot).await?, snapshot).await?;
-        let (columns, bounds, any_of) = (vec![0, 1, 2, 3], Vec::new(), Vec::new());
+        let (epoch, columns, (bounds, any_of, resolved)) = (self.epoch(), vec![0, 1, 2, 3], Default::default());
         let scan = Scan { chunk, epoch, snapshot, columns, bounds, any_of, own, resolved, batch_rows: 16 };
         let own = own.map(|(id, _)| self.with_open(id, |open| open.changes.clone())).unwrap_or_default();
+        if self.one_in(3) {
+            self.read_point(primary, scan.clone(), own.clone()).await?;
+        }
+        let scan = self.begin_scan(primary, scan, None).await?;
         if self.one_in(4) {
             let (definition, found) = (self.definition.get(), Found::Count(count(primary, scan.clone()).await?));
             self.model.borrow_mut().note(Read {
@@ -348,6 +384,29 @@ impl World {
         let rows = look(Wanted::default()).await?;
         self.count(Activity::Read);
         Ok(rows)
+    }
+
+    /// R48: reads the rows with one value, past the unresolved writes of other values.
+    async fn read_point(&self, primary: &Replica, scan: Scan, own: Vec<Change>) -> Result<(), Refusal> {
+        let (definition, position) = (self.definition.get(), self.random(3) as usize);
+        let (like, chunk, snapshot) = (self.random_row(definition), scan.chunk, scan.snapshot);
+        let values = vec![(position, Scalar::new(Arc::clone(definition.batch(&[like]).column(position))))];
+        let filter = PointFilter { schema_version: definition.schema().version, values };
+        let wanted = Wanted(vec![(position, vec![like.lasting_values()[position]])]);
+        let scan = self.begin_scan(primary, Scan { bounds: wanted.bounds().0, ..scan }, Some(&filter)).await?;
+        let (definition, rows) = self.scan(primary, scan).await?;
+        self.model.borrow_mut().note(Read { chunk, snapshot, definition, own, wanted, found: Found::Rows(rows) });
+        Ok(())
+    }
+
+    /// Gives a scan the commits that its chunk has not applied yet.
+    async fn begin_scan(&self, primary: &Replica, scan: Scan, filter: Option<&PointFilter>) -> Result<Scan, Refusal> {
+        let intents = primary.begin_scan(scan.chunk, scan.epoch, scan.snapshot, filter).await?;
+        if !intents.committed.is_empty() {
+            self.count(Activity::DeferredOutcomeRead);
+        }
+        let heard = self.commits_of(primary, &intents.in_doubt, scan.snapshot).await?;
+        Ok(Scan { resolved: [intents.committed, heard].concat(), ..scan })
     }
 
     fn random_wanted(&self) -> Wanted {
@@ -402,10 +461,6 @@ impl World {
 
     fn pieces_of(&self, id: TransactionId) -> BTreeMap<ChunkId, u32> {
         self.with_open(id, |open| open.pieces.clone())
-    }
-
-    fn with_open<T>(&self, id: TransactionId, use_it: impl FnOnce(&mut Open) -> T) -> T {
-        use_it(self.open.borrow_mut().get_mut(&id).expect("the transaction is open"))
     }
 }
 

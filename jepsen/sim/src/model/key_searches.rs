@@ -47,7 +47,7 @@ impl World {
         };
         let note = |snapshot: Ts, rows: &[Row]| {
             for key in &keys {
-                let values = [key.time, key.device.into(), key.value];
+                let values = key.lasting_values();
                 let wanted = Wanted(positions.iter().map(|position| (*position, vec![values[*position]])).collect());
                 let (own, found) = (own.to_vec(), Found::Rows(rows.to_vec()));
                 self.model.borrow_mut().note(Read { chunk, snapshot, definition, own, wanted, found });

@@ -57,6 +57,11 @@ impl Wanted {
 }
 
 impl Row {
+    /// The values of the three columns that are never replaced.
+    pub fn lasting_values(&self) -> [i64; 3] {
+        [self.time, self.device.into(), self.value]
+    }
+
     /// The row as a reader of this definition sees it.
     pub fn under(self, definition: Definition) -> Self {
         Self { extra: self.extra.filter(|(of, _)| *of == definition.extra), ..self }

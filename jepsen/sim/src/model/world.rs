@@ -41,6 +41,11 @@ pub enum Activity {
     KeyFound,
     /// A search for keys has met a change that it did not see.
     KeyChanged,
+    /// A commit record has followed the holder's last write in one sync.
+    SharedSync,
+    SharedSyncOfTwoChunks,
+    /// A reader has taken a commit from the primary's memory, before the chunk had logged it.
+    DeferredOutcomeRead,
     /// The filter of an index has spared a look-up a row group.
     FilteredRowGroup,
     /// A replica got other indexes, which its old segments lack.
@@ -87,6 +92,8 @@ pub enum StatementBug {
     EarlyRows,
     /// The copies that were not chosen are not written again.
     TwinsForgotten,
+    /// R48: a write claims to keep the values of all rows that it deletes.
+    AllColumnsKept,
 }
 
 pub type Counts = BTreeMap<Activity, u64>;
@@ -230,6 +237,10 @@ impl World {
 
     pub fn snapshot(&self) -> Snapshot {
         Snapshot { ts: self.timestamp(), taken: executor::now() }
+    }
+
+    pub fn with_open<T>(&self, id: TransactionId, use_it: impl FnOnce(&mut Open) -> T) -> T {
+        use_it(self.open.borrow_mut().get_mut(&id).expect("the transaction is open"))
     }
 
     /// Tells the model how a transaction has ended.
