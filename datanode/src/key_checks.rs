@@ -15,7 +15,7 @@ use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::Column;
 use meridian_proto::{ChunkId, Refusal, ShardId, TransactionId, wire};
 
-use crate::locks::{Locks, Releasing, Wanted, lost_locks};
+use crate::locks::{Locks, Releasing, Wanted};
 use crate::replica_roles::LocalChunk;
 use crate::usage::Usage;
 
@@ -33,12 +33,11 @@ pub(crate) struct KeyCheck {
 /// The locks that a write has taken for its keys.
 pub(crate) enum KeyLocks {
     None,
-    /// Locks of a write in one phase, which end with this value.
-    UntilAcknowledged {
-        _releasing: Releasing,
+    Taken {
+        locks: Arc<Locks>,
+        /// Ends the locks of a write in one phase. The gateway releases those of a write intent.
+        _releasing: Option<Releasing>,
     },
-    /// Locks of a write intent, which the gateway releases.
-    UntilResolved(Arc<Locks>, ChunkId, TransactionId),
 }
 
 impl KeyCheck {
@@ -58,13 +57,11 @@ impl KeyCheck {
         if !self.locks.try_acquire(chunk, transaction, &wanted, None) {
             return Err(not_free());
         }
-        let held = match write.mode {
-            _ if wanted.exclusive.is_empty() => return Ok(KeyLocks::None),
-            WriteMode::OnePhase => {
-                KeyLocks::UntilAcknowledged { _releasing: Releasing(Arc::clone(&self.locks), transaction) }
-            }
-            WriteMode::Stage { .. } => KeyLocks::UntilResolved(Arc::clone(&self.locks), chunk, transaction),
-        };
+        if wanted.exclusive.is_empty() {
+            return Ok(KeyLocks::None);
+        }
+        let _releasing = (write.mode == WriteMode::OnePhase).then(|| Releasing(Arc::clone(&self.locks), transaction));
+        let held = KeyLocks::Taken { locks: Arc::clone(&self.locks), _releasing };
         // The original of a repeated write may have been appended during the search.
         let is_free = self.are_free(shard, &searches).await && self.locks.holds(chunk, transaction);
         if is_free || shard.has_write(write)? { Ok(held) } else { Err(not_free()) }
@@ -122,11 +119,11 @@ impl KeyCheck {
 }
 
 impl KeyLocks {
-    /// R21: a write intent protects its locks only once it is acknowledged, so they must have lasted until then.
-    pub fn confirm(&self) -> Result<(), Refusal> {
+    /// R21: locks may end while their write waits for memory, and another writer would then find the keys free.
+    pub fn are_held(&self, chunk: ChunkId, transaction: TransactionId) -> bool {
         match self {
-            Self::UntilResolved(locks, chunk, transaction) if !locks.holds(*chunk, *transaction) => Err(lost_locks()),
-            _ => Ok(()),
+            Self::None => true,
+            Self::Taken { locks, .. } => locks.holds(chunk, transaction),
         }
     }
 }

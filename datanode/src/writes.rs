@@ -266,6 +266,7 @@ impl ShardWrite {
 
     fn holds_locks(&self, key_locks: &KeyLocks) -> bool {
         let Write { chunk, transaction, .. } = self.write;
-        key_locks.confirm().is_ok() && self.locks.as_ref().is_none_or(|locks| locks.holds(chunk, transaction))
+        key_locks.are_held(chunk, transaction)
+            && self.locks.as_ref().is_none_or(|locks| locks.holds(chunk, transaction))
     }
 }

@@ -433,3 +433,23 @@ async fn changes_that_are_repeated_at_a_new_primary_do_not_wait_for_each_other()
     }
     lab.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_loses_its_key_locks_before_its_append_is_refused() {
+    let lab = Lab::start(1).await;
+    let table = lab.create_table("t").await;
+    let chunk = lab.allocate(&table, 0).await.id;
+    let insert = async |sequence, minute| wire::WriteRequest {
+        unique_keys: vec![wire::LockedKey { columns: vec![0, 1], nulls_equal: false, seed: 1 }],
+        ..lab.write_request(chunk, sequence, &batch(&table, minute..minute + 1, "a")).await
+    };
+    lab.write(insert(1, 0).await).await.unwrap();
+    // One job checks all keys before it appends. The refusal of the second write releases the locks of the first, as
+    // a silent gateway or a failed duplicate does during a wait for memory.
+    let writes = vec![insert(2, 1).await, insert(2, 0).await, insert(3, 1).await];
+    let node = lab.data_node().local().upgrade().unwrap();
+    let answer = node.write_many(wire::WriteManyRequest { writes, decide: None }).await;
+    assert_eq!(lab.rows(&table, &[chunk]).await, expected(0..2, "a"), "{answer:?}");
+    drop(node);
+    lab.stop().await;
+}
