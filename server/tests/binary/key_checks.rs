@@ -118,6 +118,18 @@ async fn a_write_that_meets_a_key_leaves_nothing_and_starts_over() {
 }
 
 #[tokio::test]
+async fn returning_and_check_options_run_only_for_rows_with_free_keys() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1); CREATE SEQUENCE s").await;
+    sql.run("CREATE VIEW v AS SELECT * FROM t WHERE n > 0 WITH CHECK OPTION").await;
+    for (target, returning) in [("v", ""), ("t", "RETURNING 1 / n"), ("t", "RETURNING nextval('s')")] {
+        assert_eq!(sql.fail(&format!("INSERT INTO {target} VALUES (1, 0) {returning}")).await.0, "23505");
+    }
+    assert_eq!(sql.one("SELECT nextval('s')").await, "1");
+}
+
+#[tokio::test]
 async fn equal_batches_do_not_deadlock_and_keys_follow_their_primaries() {
     let cluster = Cluster::start(1, 2);
     let (sql, other) = (cluster.connect().await, cluster.connect().await);

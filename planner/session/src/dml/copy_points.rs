@@ -56,6 +56,13 @@ impl WriteExecutor<'_> {
         })
     }
 
+    /// Whether [`Self::commit_new_points`] is worth a COPY, whose start already fires statement triggers.
+    pub fn may_commit_new_points(&self, table: &Table) -> bool {
+        keys_of(table).next().is_some()
+            && table.constraints.iter().all(|constraint| constraint.foreign().is_none())
+            && !self.session.current_catalog().has_triggers(table.id)
+    }
+
     /// The fast path: commits the only batch of a COPY in one round, if all rows are good and all keys free (R46).
     /// Otherwise it writes nothing, and returns false. `table` is the definition that the rows were made for.
     pub fn commit_new_points<'a>(

@@ -106,6 +106,8 @@ impl WriteExecutor<'_> {
             open.inserts_mut().was_guarded = writer.is_guarded();
         }
         writer.returned = (insert.returning.is_some() || !insert.checks.is_empty()).then(Vec::new);
+        writer.evaluates_returned = !insert.checks.is_empty()
+            || insert.returning.as_ref().is_some_and(|returning| returning.positions.is_none());
         Ok(writer)
     }
 

@@ -31,6 +31,8 @@ pub(crate) struct TableWriter {
     pub rows: u64,
     /// All written rows; `None` without RETURNING and CHECK OPTION.
     pub returned: Option<Vec<RecordBatch>>,
+    /// Whether RETURNING or a CHECK OPTION evaluates expressions, which must not run for a row with a taken key.
+    pub evaluates_returned: bool,
     /// Checked rows that are not sent yet. The last rows of a transaction may be written and committed in one phase.
     pub held: Vec<RecordBatch>,
     /// The first batch of a statement that is its whole transaction. If no other follows, its write checks its keys.
@@ -69,6 +71,7 @@ impl TableWriter {
             cancel: cancel.clone(),
             rows: 0,
             returned: None,
+            evaluates_returned: false,
             held: Vec::new(),
             sparse: SparseRowBuffer::default(),
             unchecked: None,
@@ -158,6 +161,7 @@ impl WriteExecutor<'_> {
         self.session.transaction.is_none()
             && writer.own.is_none()
             && writer.merging.is_none()
+            && !writer.evaluates_returned
             && writer.checks_only_keys()
             && keys_of(&writer.table).all(|(_, key)| key.is_plain())
             && (writer.upsert.is_none() || (writer.returned.is_none() && self.session.has_free_upsert_keys))

@@ -55,7 +55,7 @@ impl Call {
     /// Commits points as a transaction of their own. Returns false, with nothing written, if they need
     /// [`Self::load_points`]: to merge a known point, or to report an error.
     pub async fn load_new_points(&mut self, name: &Name, table: &Table, rows: &RecordBatch) -> Result<bool, SqlError> {
-        if rows.num_rows() > PIECE_ROWS || table.constraints.iter().all(|constraint| constraint.key().is_none()) {
+        if rows.num_rows() > PIECE_ROWS || !self.session.dml().may_commit_new_points(table) {
             return Ok(false);
         }
         let committed = async {

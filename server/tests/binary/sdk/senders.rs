@@ -79,3 +79,20 @@ async fn known_series_follow_ddl_and_one_repeated_point_doubles_no_other() {
     sender.write(&lines(1)).await;
     assert_eq!(sql.one("SELECT sum(v), max(host) FROM m").await, "40|h9");
 }
+
+#[tokio::test]
+async fn no_trigger_fires_for_an_attempt_that_is_rolled_back() {
+    let node = Node::start();
+    let (mut sender, sql) = (Sender::connect(&node).await, node.connect().await);
+    sender.write("m v=1 1000").await;
+    sql.run(
+        "CREATE TABLE calls (n serial);
+         CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS
+           'BEGIN INSERT INTO calls DEFAULT VALUES; RETURN NULL; END';
+         CREATE TRIGGER g BEFORE INSERT ON m EXECUTE FUNCTION f()",
+    )
+    .await;
+    sender.write("m v=1 2000").await;
+    sender.write("m v=1 3000").await;
+    assert_eq!(sql.one("SELECT max(n) - count(*) FROM calls").await, "0");
+}
