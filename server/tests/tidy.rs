@@ -179,7 +179,7 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ("planner/catalog/src", &["system", "timescale"]),
     ("planner/session/src/ddl", &["alter_column", "create_table"]),
     ("planner/session/src/ddl", &["dependents", "objects"]),
-    ("planner/session/src/dml", &["constraint_checker", "rows", "table_writer", "update_delete"]),
+    ("planner/session/src/dml", &["constraint_checker", "table_writer", "update_delete"]),
     ("planner/session/src", &["ddl", "dispatch", "dml", "query", "routines", "session", "settings", "transaction"]),
     ("planner/session/src/transaction", &["open", "savepoints"]),
     ("planner/syntax/src", &["calls", "parse", "routines", "statement", "statements"]),
@@ -258,7 +258,10 @@ fn nothing_unfinished_is_left() {
 #[test]
 fn patterns_of_syntax_nodes_name_every_field() {
     check_all(|path, source| {
-        if !path.starts_with("planner/syntax/src") && !path.starts_with("planner/binder/src") {
+        if !["syntax", "binder", "catalog", "session"]
+            .iter()
+            .any(|name| path.starts_with(&format!("planner/{name}/src")))
+        {
             return vec![];
         }
         let code = source.code.join(" ");
@@ -267,6 +270,7 @@ fn patterns_of_syntax_nodes_name_every_field() {
         let imported: Vec<_> = imports
             .flat_map(|list| list.split([',', '}']))
             .filter_map(|item| item.rsplit([':', '{', ' ']).find(|word| !["", "self"].contains(word)))
+            .chain(["sqlparser"])
             .collect();
         let mut open = Vec::new();
         let mut faults = Vec::new();

@@ -48,7 +48,7 @@ impl Fingerprint {
         if text.len() > BYTES_MAX {
             return None;
         }
-        let (shape, constants) = (String::new(), Vec::new());
+        let (shape, constants) = (String::with_capacity(if is_write { text.len() + 1 } else { 0 }), Vec::new());
         let mut scanner = Scanner { text, at: 0, end: text.len(), shape, constants, is_accepted: is_write };
         scanner.shape.extend(is_write.then_some(char::from(WRITE)));
         scanner.run()?;
@@ -59,6 +59,11 @@ impl Fingerprint {
     /// The fingerprint of the same text within a routine. No text has the shape, since it contains a NUL.
     pub(crate) fn in_scope(&self, key: &str) -> Self {
         Self { shape: format!("{}\0{key}", self.shape).into(), ..self.clone() }
+    }
+
+    /// This text under the key of another, from which it differs only by constants and by a clause that no plan has.
+    pub(crate) fn with_shape_of(self, other: &Self) -> Self {
+        if self.shape == other.shape { self } else { Self { shape: other.shape.clone(), ..self } }
     }
 
     pub fn text(&self) -> &str {
@@ -114,7 +119,7 @@ impl Scanner<'_> {
                 self.end = self.at;
                 return self.end();
             }
-            if is_apart && !self.shape.is_empty() {
+            if is_apart && !matches!(self.shape.as_bytes(), [] | [WRITE]) {
                 self.shape.push(' ');
             }
             self.piece(first)?;

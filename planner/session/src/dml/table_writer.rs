@@ -45,7 +45,7 @@ pub(crate) struct TableWriter {
     pub is_written: Vec<bool>,
     /// The table's keys, from the first rows on.
     watch: Option<Watch>,
-    upsert: Option<Upsert>,
+    pub upsert: Option<Upsert>,
     /// `None` unless the rows are points, which are merged into known ones.
     pub merging: Option<Merging>,
     /// Referenced keys that exist; `None` for a table without foreign keys.
@@ -151,7 +151,9 @@ impl WriteExecutor<'_> {
             writer.unchecked = Some(batch);
             return Ok(());
         }
-        self.send_held(writer, false).await?;
+        if !writer.held.is_empty() {
+            Box::pin(self.send_held(writer, false)).await?;
+        }
         self.hold(writer, batch).await
     }
 
@@ -267,7 +269,7 @@ impl WriteExecutor<'_> {
             }
             self.check_first(&mut writer, rows).await?;
         }
-        self.send_held(&mut writer, self.session.transaction.is_none()).await?;
+        Box::pin(self.send_held(&mut writer, self.session.transaction.is_none())).await?;
         if let Some(writes) = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
             writes.settle().await?;
         }
@@ -287,7 +289,7 @@ impl WriteExecutor<'_> {
 /// Commits the transaction of a statement that runs outside of a block.
 pub(crate) async fn commit_own(own: Option<Transaction>) -> Result<(), SqlError> {
     if let Some(own) = own {
-        own.commit().await.map_err(Refusal::from)?;
+        Box::pin(own.commit()).await.map_err(Refusal::from)?;
     }
     Ok(())
 }

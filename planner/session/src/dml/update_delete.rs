@@ -1,8 +1,7 @@
 //! UPDATE and DELETE. A query finds the current rows. They are locked and deleted by their values, and new rows are
 //! inserted in the same transaction. The rows stay on their data nodes (`pushed`), unless the gateway needs them.
 
-mod shippable;
-pub(crate) mod broadcast;
+mod broadcast;
 mod pushed;
 mod locking_read;
 mod single_rows;
@@ -17,7 +16,7 @@ use arrow::datatypes::{DataType, Int64Type, Schema, SchemaRef};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_plan::ExecutionPlan;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::twins::Twins;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
@@ -61,6 +60,8 @@ struct SearchPlan {
     computed: Vec<usize>,
     /// Positions in the query of the columns that RETURNING needs from other tables.
     carried: Range<usize>,
+    /// The table's columns.
+    stored: SchemaRef,
     /// The table's columns and the carried ones.
     written: SchemaRef,
     has_returning: bool,
@@ -79,7 +80,7 @@ pub(crate) struct Search {
     pub seen: Option<HashSet<u128>>,
     is_numbered: bool,
     /// Rows that earlier steps of the statement have replaced.
-    replaced: Option<ReplacedFilter>,
+    pub replaced: Option<ReplacedFilter>,
     /// Whether the join has found a row twice.
     pub has_repeated: bool,
     is_done: bool,
@@ -123,6 +124,9 @@ impl WriteExecutor<'_> {
                 );
                 (rows, returned)
             }
+            Err(_) if self.needs_single_rows(change, &found, context) => {
+                Box::pin(self.change_singly(change, context, found, snapshot)).await?
+            }
             Err(_) => Box::pin(self.change_here(change, context, found, snapshot)).await?,
         };
         self.session.watched.note_change(plan);
@@ -145,16 +149,8 @@ impl WriteExecutor<'_> {
         if is_single && !touches_keys {
             Box::pin(self.read_and_lock(&mut found, &snapshot, cancel)).await?;
         }
-        let (mut search, mut single_rows) =
-            if !found.query.is::<KeyedExec>() && self.sees_earlier_changes(change, context) {
-                let (search, rows) = Box::pin(self.search_singly(change, context, found)).await?;
-                (search, Some(rows))
-            } else {
-                (self.start_search(change, context, found).await?, None)
-            };
+        let mut search = self.start_search(change, context, found).await?;
         let mut twins = self.twins_to_count(&search, &mut snapshot);
-        // The code that runs for the next row must find the twins of this one, so they cannot wait for the last row.
-        let spares_each = single_rows.is_some() && twins.take().is_some();
         let twins_memory = search.memory.new_empty();
         let follows = touches_keys && has_references(table, catalog);
         // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
@@ -162,21 +158,15 @@ impl WriteExecutor<'_> {
             || catalog.has_triggers(table.id)
             || touches_keys && (change.assigned.is_some() || !referring(catalog, table.id).is_empty());
         let (mut own, mut count, mut outcome) = (None, 0, None);
-        let mut returned = Vec::new();
         while !search.is_done {
-            let changed = match &mut single_rows {
-                Some(rows) => Box::pin(self.next_change(&mut search, rows, context)).await?,
-                None => search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?,
-            };
+            let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
             let Changed { gone, come, written, splits_twins } =
                 self.before_change(table, changed, &mut snapshot, context).await?;
             self.check_views(&change.checks, table, &come, context).await?;
             if let Some(cursor) = change.cursor.as_ref().filter(|_| gone.num_rows() > 0) {
                 self.session.cursors.note_change(cursor, table, come.clone()).await?;
             }
-            returned.extend(change.returning.is_some().then_some(written));
-            if let Some(returning) = change.returning.as_ref().filter(|_| search.is_done) {
-                let written = concat_batches(&search.plan.written, &returned)?;
+            if let Some(returning) = &change.returning {
                 outcome = Some(self.returned(returning, &written, change.tag(), context).await?);
             }
             count += gone.num_rows() as u64;
@@ -194,27 +184,16 @@ impl WriteExecutor<'_> {
                 own = self.give_back(checker);
                 spared?;
             }
-            let mut read_at = snapshot.clone();
-            if let Some(rows) = single_rows.as_ref().filter(|_| gone.num_rows() > 0)
-                && (spares_each || rows.has_twin(table, &gone)?)
-            {
-                let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
-                let spared = Box::pin(checker.spare_twins_of(table, &gone, &snapshot)).await;
-                own = self.give_back(checker);
-                read_at = spared?;
-                snapshot.command = read_at.command;
-            }
             let is_all = search.is_done && self.session.transaction.is_none();
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
             let applied = match follows && is_whole {
-                true => Box::pin(checker.apply(table, gone, come, &read_at)).await,
-                false if is_single => Box::pin(checker.replace_single(table, &gone, &come, &read_at, is_all)).await,
-                false => checker.replace(table, &gone, &come, &read_at, is_all).await,
+                true => Box::pin(checker.apply(table, gone, come, &snapshot)).await,
+                false if is_single => Box::pin(checker.replace_single(table, &gone, &come, &snapshot, is_all)).await,
+                false => Box::pin(checker.replace(table, &gone, &come, &snapshot, is_all)).await,
             };
             own = self.give_back(checker);
             applied?;
         }
-        self.note_all_rows(None);
         commit_own(own).await?;
         Ok((count, outcome))
     }
@@ -270,7 +249,7 @@ impl WriteExecutor<'_> {
                 planning.optimize(planning.output(numbered.as_ref().unwrap_or(&change.rows), &context.stored)?)?;
             let spares_twins = may_have_twins(table) && (change.cursor.is_some() || picks_by_chance(&plan)?);
             let query = self.session.uncut_plan(&plan, context.cancel).await?;
-            if let CacheLookup::Failed(fingerprint) = lookup {
+            if let (CacheLookup::Failed, Some((fingerprint, _))) = (&lookup, context.cacheable) {
                 self.session.gateway.plans.note_failure(fingerprint);
             }
             (query, spares_twins, false)
@@ -279,19 +258,31 @@ impl WriteExecutor<'_> {
         let first_carried = width + usize::from(is_numbered);
         let carried = first_carried..first_carried + change.carried_count;
         let computed = change.computed.clone();
-        let maker = change.assigned.as_ref().map(|assigned| {
-            let given = (0..width).filter(|position| !assigned.contains(position) || computed.contains(position));
-            RowMaker::new(Arc::clone(table), given.collect(), &planning)
-        });
-        let maker = maker.transpose()?.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
+        let maker = match context.generic.and_then(|generic| generic.maker(planning.environment())) {
+            None => RowMaker::for_change(change, &planning)?,
+            cached => cached,
+        };
+        let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
+        let stored = context.schema_of(table);
         let mut written =
-            if maker.as_ref().is_some_and(RowMaker::is_draft) { loose_columns(table)?.1 } else { table.schema.arrow() };
+            if maker.as_ref().is_some_and(RowMaker::is_draft) { loose_columns(table)?.1 } else { Arc::clone(&stored) };
         if !carried.is_empty() {
             let carried = numbered_fields(&query.schema().fields()[carried.clone()]);
             written = Arc::new(Schema::new([&written.fields()[..], &carried.fields()[..]].concat()));
         }
         let has_returning = change.returning.is_some();
-        Ok(SearchPlan { query, is_ready, maker, computed, carried, written, has_returning, spares_twins, was_kept })
+        Ok(SearchPlan {
+            query,
+            is_ready,
+            maker,
+            computed,
+            carried,
+            stored,
+            written,
+            has_returning,
+            spares_twins,
+            was_kept,
+        })
     }
 
     /// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
@@ -326,6 +317,9 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         found: SearchPlan,
     ) -> Result<Search, SqlError> {
+        if let Some(rows) = found.query.downcast_ref().and_then(KeyedExec::finished_rows) {
+            return Ok(self.search_of(change, found, stream::iter(rows?).map(Ok).boxed()));
+        }
         let query = self.session.watched.note(Arc::clone(&found.query))?;
         let rows = self.session.run_plan(query, Some(change.table.id), context.cancel).await?;
         Ok(self.search_of(change, found, rows))
@@ -377,18 +371,17 @@ impl Search {
                 }
                 grown => grown?,
             }
-            gone.push(whole_rows(&self.table, batch.columns()[..width].to_vec(), batch.num_rows())?);
+            let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
+            let old = batch.columns()[..width].to_vec();
+            gone.push(RecordBatch::try_new_with_options(Arc::clone(&self.plan.stored), old, &options)?);
             written.push(self.written_rows(&batch)?);
         }
-        let gone = concat_batches(&self.table.schema.arrow(), &gone)?;
-        let written = concat_batches(
-            &self.plan.written,
-            written.iter().filter(|_| self.plan.maker.is_some() || self.plan.has_returning),
-        )?;
-        let come = if self.plan.maker.is_some() {
-            written.project(&(0..width).collect::<Vec<_>>())?
-        } else {
-            gone.slice(0, 0)
+        written.retain(|_| self.plan.maker.is_some() || self.plan.has_returning);
+        let (gone, written) = (concatenated(&self.plan.stored, gone)?, concatenated(&self.plan.written, written)?);
+        let come = match self.plan.maker {
+            None => gone.slice(0, 0),
+            Some(_) if self.plan.carried.is_empty() => written.clone(),
+            Some(_) => written.project(&(0..width).collect::<Vec<_>>())?,
         };
         Ok(Changed { gone, come, written, splits_twins: false })
     }
@@ -421,6 +414,11 @@ impl Search {
     }
 }
 
+/// All batches must have this schema.
+fn concatenated(schema: &SchemaRef, batches: Vec<RecordBatch>) -> Result<RecordBatch, SqlError> {
+    <[_; 1]>::try_from(batches).map_or_else(|batches| Ok(concat_batches(schema, &batches)?), |[only]| Ok(only))
+}
+
 /// Whether a volatile function may have a say in which rows the query returns.
 fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
     match plan {
@@ -430,7 +428,7 @@ fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
 }
 
 /// Whether the change may affect a key or a foreign key.
-fn touches_keys(change: &BoundChange, planning: &Planning) -> bool {
+pub(super) fn touches_keys(change: &BoundChange, planning: &Planning) -> bool {
     let table = &change.table;
     let is_changed = |position: usize| may_change(change, table, table.schema.columns[position].id);
     let reads_changed =

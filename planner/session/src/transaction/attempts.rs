@@ -109,7 +109,7 @@ impl Session {
             Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => RetryPolicy::InTransaction,
             Statement::CreateHypertable(call) if call.migrate_data => RetryPolicy::InTransaction,
             Statement::Begin { .. }
-            | Statement::Call(_)
+            | Statement::Call(..)
             | Statement::CloseCursor { .. }
             | Statement::Code(_)
             | Statement::Commit { .. }
@@ -170,7 +170,7 @@ impl Session {
             }
             self.cursors.end_since(cursor_mark);
             if let Some(mark) = mark {
-                self.go_back(mark).await?;
+                Box::pin(self.go_back(mark)).await?;
             }
             cancellable(cancel, Box::pin(self.wait_for_turn(attempts))).await?;
         }

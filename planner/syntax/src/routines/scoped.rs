@@ -15,7 +15,7 @@ impl Statement {
         match self {
             Self::Explain { statement, .. } => statement.takes_variables(),
             Self::Code(code) => matches!(**code, CodeStatement::Call(_) | CodeStatement::RunJob(_)),
-            Self::Query(_) | Self::Call(_) | Self::CreateTableAs(_) => true,
+            Self::Query(_) | Self::Call(..) | Self::CreateTableAs(_) => true,
             other => other.as_write().is_some(),
         }
     }
@@ -27,14 +27,16 @@ impl Statement {
             Self::Explain { statement, .. } => **statement = statement.in_scope(key, cells)?,
             Self::Query(query) => *query = query.in_scope(key),
             Self::Insert(insert) => {
-                let Insert { fingerprint, source, .. } = Arc::make_mut(insert);
+                let Insert { fingerprint, source, shape, .. } = Arc::make_mut(insert);
+                *shape = None;
                 *fingerprint = fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key).into());
                 if let InsertSource::Values(values, _) = source {
                     *values = cells(values)?.into();
                 }
             }
             Self::LockingQuery(write) | Self::Change(write) | Self::Merge(write) | Self::Steps(write) => {
-                let WriteStatement { fingerprint, .. } = Arc::make_mut(write);
+                let WriteStatement { fingerprint, shape, .. } = Arc::make_mut(write);
+                *shape = None;
                 *fingerprint = fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key));
             }
             _ => {}
