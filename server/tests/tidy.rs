@@ -258,7 +258,7 @@ fn nothing_unfinished_is_left() {
 #[test]
 fn patterns_of_syntax_nodes_name_every_field() {
     check_all(|path, source| {
-        if !["syntax", "binder", "catalog", "session"]
+        if !["syntax", "binder", "logical", "catalog", "session"]
             .iter()
             .any(|name| path.starts_with(&format!("planner/{name}/src")))
         {
