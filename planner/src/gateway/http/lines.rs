@@ -8,7 +8,7 @@ use meridian_proto::sqlstate::{BAD_COPY_FILE_FORMAT, CHARACTER_NOT_IN_REPERTOIRE
 
 use super::line_series::{LineSeries, Tag};
 use super::points::Protocol;
-use super::series_cache::SeriesCache;
+use super::series_cache::{SeriesCache, SeriesCursor};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Times that a body may be read again after unclosed quotes. Lines that each leave one open would take quadratic time.
@@ -48,7 +48,7 @@ pub struct Lines<'a> {
     rest: &'a [u8],
     /// The whole body, or nothing if it is no valid UTF-8. One check costs less than one for each name and number.
     valid: &'a str,
-    cache: &'a SeriesCache,
+    cache: SeriesCursor<'a>,
     number: usize,
     /// Bytes that may still be read again.
     reread_bytes: usize,
@@ -74,7 +74,7 @@ impl<'a> Lines<'a> {
         Self {
             rest: body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body),
             valid: str::from_utf8(body).unwrap_or_default(),
-            cache,
+            cache: cache.cursor(Protocol::Lines),
             number: 1,
             reread_bytes: body.len() * REREADS_MAX,
         }
@@ -101,7 +101,8 @@ impl<'a> Lines<'a> {
     fn read(&mut self, line: &mut Line<'a>) -> (Result<(), SqlError>, usize) {
         let valid = self.valid.get(self.valid.len().saturating_sub(self.rest.len())..).unwrap_or_default();
         let mut scanner = Scanner { text: self.rest, valid, at: 0, pairs_backslashes: false, fault: None };
-        let Err(expected) = scanner.cached_series(line, self.cache).and_then(|()| scanner.fields_and_time(line)) else {
+        let Err(expected) = scanner.cached_series(line, &mut self.cache).and_then(|()| scanner.fields_and_time(line))
+        else {
             return (scanner.fault.map_or(Ok(()), Err), scanner.at);
         };
         // A tag that ends with a doubled backslash has no other reading.
@@ -122,15 +123,15 @@ impl<'a> Lines<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    fn cached_series(&mut self, line: &mut Line<'a>, cache: &SeriesCache) -> Result<(), Expected> {
+    fn cached_series(&mut self, line: &mut Line<'a>, cache: &mut SeriesCursor) -> Result<(), Expected> {
         let key = series_key(self.text);
-        if cache.get(Protocol::Lines, key, &mut line.series.bytes) {
+        if cache.get(key, &mut line.series.bytes) {
             self.at = key.len();
             return Ok(());
         }
         self.series(line)?;
         if self.fault.is_none() && self.at == key.len() {
-            cache.insert(Protocol::Lines, key, &line.series.bytes);
+            cache.insert(key, &line.series.bytes);
         }
         Ok(())
     }
@@ -337,8 +338,8 @@ mod tests {
     fn a_cached_series_is_not_parsed_again() {
         let (cache, mut parsed) = (SeriesCache::new(1 << 20), Vec::new());
         read_all(br"m,a=b\ c v=t", &cache);
-        assert!(cache.get(Protocol::Lines, br"m,a=b\ c", &mut parsed));
-        cache.insert(Protocol::Lines, b"other", &parsed);
+        assert!(cache.cursor(Protocol::Lines).get(br"m,a=b\ c", &mut parsed));
+        cache.cursor(Protocol::Lines).insert(b"other", &parsed);
         assert_eq!(read_all(b"other v=t", &cache)[0].1, "m|a:b c|v=Boolean(true)");
     }
 

@@ -70,6 +70,7 @@ struct Samples {
 }
 
 pub fn decode(body: Bytes, table: String, cache: &SeriesCache) -> Result<Points, SqlError> {
+    let mut cache = cache.cursor(Protocol::RemoteWrite);
     let (mut samples, mut skipped) = (Samples::default(), Skipped::default());
     let (mut request, mut series, mut number) = (FieldReader(&body), Series::default(), 0);
     while let Some(message) = request.next_message(REQUEST_SERIES)? {
@@ -81,13 +82,13 @@ pub fn decode(body: Bytes, table: String, cache: &SeriesCache) -> Result<Points,
         if series.samples.is_empty() {
             continue;
         }
-        if !cache.get(Protocol::RemoteWrite, series.encoded_labels, &mut series.parsed) {
+        if !cache.get(series.encoded_labels, &mut series.parsed) {
             read_labels(series.encoded_labels, &mut series.labels)?;
             if let Err(error) = series.parse_labels() {
                 skipped.add(number, series.samples.len(), error);
                 continue;
             }
-            cache.insert(Protocol::RemoteWrite, series.encoded_labels, &series.parsed);
+            cache.insert(series.encoded_labels, &series.parsed);
         }
         samples.push(number, &series)?;
     }
