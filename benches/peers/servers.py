@@ -121,9 +121,13 @@ class SqlServer(Server):
             raise RuntimeError(f"{rows}: {found} rows instead of {expected}")
 
     def copy(self, table: str, batches: Iterable[bytes], node: int = 0) -> None:
-        for batch in batches:
-            with self.connections[node].cursor().copy(f"COPY {table} FROM STDIN (FORMAT csv)") as copy:
-                copy.write(batch)
+        copy_through(self.connections[node], table, batches)
+
+    def connect_and_copy(self, table: str, batches: Iterable[bytes], node: int = 0) -> None:
+        import psycopg
+
+        with psycopg.connect(self.url(node), autocommit=True) as connection:
+            copy_through(connection, table, batches)
 
     @abc.abstractmethod
     def organize(self, table: str) -> None:
@@ -237,6 +241,12 @@ class VictoriaMetrics(Server):
         self.post(protocol, batches)
         self.get("/internal/force_flush", "grpc")
         self.wait_for(lambda: metric(self.get("/metrics", "grpc"), "vm_rows_added_to_storage_total") == count)
+
+
+def copy_through(connection: Any, table: str, batches: Iterable[bytes]) -> None:
+    for batch in batches:
+        with connection.cursor().copy(f"COPY {table} FROM STDIN (FORMAT csv)") as copy:
+            copy.write(batch)
 
 
 def cpu_seconds_of(pid: int) -> float:

@@ -44,9 +44,10 @@ class Sizes:
     writers: int = 200
     pgbench_scale: int = 10
     pgbench_seconds: int = 10
-    # Series and rows of each access node of a cluster.
-    sender_series: int = 800
-    sender_rows: int = 400_000
+    # Concurrent senders of each access node of a cluster, and the series and rows of each sender.
+    senders: int = 16
+    sender_series: int = 100
+    sender_rows: int = 50_000
     nodes_max: int = 8
 
 
@@ -60,6 +61,7 @@ SMOKE_SIZES = Sizes(
     writers=4,
     pgbench_scale=1,
     pgbench_seconds=1,
+    senders=2,
     sender_series=40,
     sender_rows=400,
     nodes_max=4,
@@ -219,12 +221,18 @@ def pgbench(run: Run) -> Figures:
 
 def nodes(run: Run) -> Figures:
     """the cost of a row on more data nodes, with one access node and one replica"""
-    costs = {}
-    for count in run.node_counts()[1:]:
-        with run.meridian(data_nodes=count) as cluster:
-            costs[count] = sum(row_costs(run.sizes, cluster, "copy"))
-        yield f"{count} data nodes, µs a row", 1e6 * costs[count]
-        yield f"{count} data nodes, cost over that on two", costs[count] / costs[2]
+    many = run.sizes
+    one = dataclasses.replace(
+        many, senders=1, sender_series=many.senders * many.sender_series, sender_rows=many.senders * many.sender_rows
+    )
+    for sizes in (one, many):
+        costs = {}
+        for count in run.node_counts()[1:]:
+            with run.meridian(data_nodes=count) as cluster:
+                costs[count] = sum(row_costs(sizes, cluster, "copy"))
+            name = f"{count} data nodes, {sizes.senders} senders"
+            yield f"{name}, µs a row", 1e6 * costs[count]
+            yield f"{name}, cost over that on two", costs[count] / costs[2]
 
 
 def pairs(run: Run) -> Figures:
@@ -244,8 +252,8 @@ def pairs(run: Run) -> Figures:
 
 
 def row_costs(sizes: Sizes, cluster: Meridian, protocol: str) -> list[float]:
-    """Each node's processor seconds for a row. Every access node has a sender with series of its own."""
-    senders, ticks = range(cluster.access_nodes), sizes.sender_rows // sizes.sender_series
+    """Each node's processor seconds for a row. Every sender has series of its own."""
+    senders, ticks = range(cluster.access_nodes * sizes.senders), sizes.sender_rows // sizes.sender_series
     series_each = len(POD_METRICS) if protocol == "remote" else 1
     sources, requests = sizes.sender_series // series_each, []
     for sender in senders:
@@ -259,13 +267,13 @@ def row_costs(sizes: Sizes, cluster: Meridian, protocol: str) -> list[float]:
     table = TABLES.get(protocol, "readings")
     if protocol == "copy":
         create_readings(cluster, table, CLUSTER_METRICS, has_key=False)
-    send = partial(cluster.copy, table) if protocol == "copy" else partial(cluster.post, protocol)
+    send = partial(cluster.connect_and_copy, table) if protocol == "copy" else partial(cluster.post, protocol)
     # The first request creates the chunks.
     send([requests[0].pop(0)])
     total = len(senders) * sources * series_each * ticks
     measured, before = total - cluster.count(table), cluster.cpu_seconds()
     with ThreadPoolExecutor(len(senders)) as pool:
-        list(pool.map(send, requests, senders))
+        list(pool.map(send, requests, [sender % cluster.access_nodes for sender in senders]))
     costs = [(end - start) / measured for start, end in zip(before, cluster.cpu_seconds(), strict=True)]
     cluster.check_count(table, total)
     return costs

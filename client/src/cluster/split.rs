@@ -6,6 +6,7 @@ use arrow::array::{Array, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType, Date32Type, Int16Type, Int32Type, Int64Type, TimeUnit, TimestampMicrosecondType};
 use meridian_proto::catalog::{Cell, SpaceDimension, Table};
+use meridian_proto::key_hash::Prehashed;
 use meridian_proto::slot::{hash_array, slot_of};
 use meridian_proto::sqlstate::NOT_NULL_VIOLATION;
 use meridian_proto::time::US_PER_DAY;
@@ -13,6 +14,9 @@ use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{Refusal, Slot, TimeRange, TimeUs};
 
 use super::view::CatalogView;
+
+/// 2^64 divided by the golden ratio, whose multiples spread over all bits.
+const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Rows of one cell, in their order within the batch.
 #[derive(Debug)]
@@ -42,8 +46,8 @@ pub(super) struct Parts {
 struct Interval {
     range: TimeRange,
     space_cells: Vec<u32>,
-    /// Positions in [`Parts::cells`].
-    by_slot: HashMap<Slot, usize>,
+    /// Positions in [`Parts::cells`], by the slot's product with [`SPREAD`].
+    by_slot: HashMap<u64, usize, Prehashed>,
 }
 
 impl Parts {
@@ -77,14 +81,14 @@ impl Parts {
                 self.intervals.push(Interval {
                     range,
                     space_cells: table.space_cells_at(range.start),
-                    by_slot: HashMap::new(),
+                    by_slot: HashMap::default(),
                 });
                 self.intervals.len() - 1
             });
         }
         let interval = &mut self.intervals[self.last];
         let slot = slot_of(hashes, &interval.space_cells);
-        let index = *interval.by_slot.entry(slot).or_insert_with(|| {
+        let index = *interval.by_slot.entry(u64::from(slot.0).wrapping_mul(SPREAD)).or_insert_with(|| {
             self.cells.push((slot, interval.range, Vec::new()));
             self.cells.len() - 1
         });

@@ -46,6 +46,7 @@ use super::chunk_limit::NewCells;
 use super::coordinator::{Coordinator, Decide, Piece};
 use super::data::SendError;
 use super::open::OpenTransactions;
+use super::split::Parts;
 use super::view::CatalogView;
 use super::{Cluster, late};
 
@@ -285,10 +286,11 @@ impl Transaction {
         if batch.num_rows() == 0 {
             return Ok(0);
         }
-        let grouped = self.commit_in_group(table, &batch, stamp).await;
+        let parts = Parts::try_new(table, &batch)?;
+        let grouped = self.commit_in_group(table, &batch, &parts, stamp).await;
         match grouped.inspect_err(|refusal| self.failed = Some(refusal.clone()))? {
             Some(commit) => self.core.committed_at_once(commit),
-            None => self.write_last(table, &batch, stamp).await?,
+            None => self.write_last(table, &batch, parts, stamp).await?,
         }
         Ok(batch.num_rows() as u64)
     }

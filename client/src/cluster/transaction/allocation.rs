@@ -23,8 +23,17 @@ impl Transaction {
         batch: &RecordBatch,
         version: CatalogVersion,
     ) -> Result<Vec<(ChunkId, CellRows)>, Refusal> {
+        self.locate_parts(table, batch, Parts::try_new(table, batch)?, version).await
+    }
+
+    pub(super) async fn locate_parts(
+        &mut self,
+        table: &Arc<Table>,
+        batch: &RecordBatch,
+        parts: Parts,
+        version: CatalogVersion,
+    ) -> Result<Vec<(ChunkId, CellRows)>, Refusal> {
         let deadline = Instant::now() + WRITE_TIMEOUT;
-        let parts = Parts::try_new(table, batch)?;
         let mut view = self.inner.cluster.catalog.wait_for(version, deadline).await?;
         let missing = parts.missing_cells(table, &view);
         if !missing.is_empty() {

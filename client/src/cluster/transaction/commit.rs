@@ -14,6 +14,7 @@ use super::ending::safer_than_holder;
 use super::{CommitError, Patience, StatementStamp, Transaction, decide_request, route};
 use crate::cluster::coordinator::{Coordinator, Decide, End};
 use crate::cluster::data::is_dead;
+use crate::cluster::split::Parts;
 use crate::cluster::view::CatalogView;
 
 impl Transaction {
@@ -54,11 +55,12 @@ impl Transaction {
         &mut self,
         table: &Arc<Table>,
         batch: &RecordBatch,
+        parts: Parts,
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
         self.core.note_snapshot(stamp.snapshot);
         self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += batch.num_rows());
-        let writes = ChunkWrite::inserts(self.locate(table, batch, stamp.version).await?);
+        let writes = ChunkWrite::inserts(self.locate_parts(table, batch, parts, stamp.version).await?);
         if let [ChunkWrite { chunk, ref rows, .. }] = writes[..]
             && !self.core.has_writes()
             && self.relies_only_on(chunk)

@@ -1,4 +1,4 @@
-//! Group commit at the gateway: small concurrent inserts into a table share one transaction, and so its calls, write
+//! Group commit at the gateway: concurrent inserts into a table share one transaction, and so its calls, write
 //! intents and commit record (R50). An insert that finds a free slot waits for no other.
 
 use std::collections::{BTreeSet, HashMap};
@@ -18,11 +18,12 @@ use crate::cluster::split::Parts;
 /// Commits of one queue that run at a time: one is being synced while the next one travels.
 const SLOTS: usize = 2;
 /// Longest wait of a group for a slot, so that commits that hang hold back no others.
-const SLOT_WAIT: Duration = Duration::from_millis(50);
-/// Size of an insert that may join a group. The rows of a larger one cost more than its commit.
-const MEMBER_BYTES_MAX: usize = 32 << 10;
-/// Inserts of a group: 512 x 32 KiB = 16 MiB, a quarter of the longest write.
-const MEMBERS_MAX: usize = 512;
+const SLOT_WAIT: Duration = Duration::from_millis(500);
+/// Size of an insert that may join a group, for each chunk that it writes. More rows cost more than their commit. So the
+/// more nodes a batch is spread over, the larger it may be.
+const MEMBER_BYTES_PER_CHUNK: usize = 64 << 10;
+/// Size of a group: a quarter of the longest write.
+const GROUP_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Default)]
 pub(super) struct CommitGroups(Mutex<HashMap<QueueKey, CommitQueue>>);
@@ -30,6 +31,7 @@ pub(super) struct CommitGroups(Mutex<HashMap<QueueKey, CommitQueue>>);
 struct CommitQueue {
     slots: Arc<Semaphore>,
     waiting: Vec<Member>,
+    waiting_bytes: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -68,10 +70,12 @@ impl Transaction {
         &mut self,
         table: &Arc<Table>,
         rows: &RecordBatch,
+        parts: &Parts,
         stamp: StatementStamp,
     ) -> GroupAnswer {
-        let Some(key) = self.queue_key(table, rows, stamp) else { return Ok(None) };
-        let (answer, slots) = match self.inner.groups.enter(key.clone(), rows, stamp.snapshot) {
+        let bytes = batch_bytes(rows);
+        let Some(key) = self.queue_key(table, parts, bytes, stamp) else { return Ok(None) };
+        let (answer, slots) = match self.inner.groups.enter(key.clone(), rows, bytes, stamp.snapshot) {
             Place::InGroup(answer, slots) => (answer, slots),
             Place::Alone(slot) => {
                 self.commit_slot = slot;
@@ -87,11 +91,12 @@ impl Transaction {
         answer.await.unwrap_or_else(|_| Err(Refusal::OutcomeUnknown("the node is stopping".to_owned())))
     }
 
-    fn queue_key(&self, table: &Table, rows: &RecordBatch, stamp: StatementStamp) -> Option<QueueKey> {
-        if self.core.has_writes() || !self.held.is_empty() || batch_bytes(rows) > MEMBER_BYTES_MAX {
+    fn queue_key(&self, table: &Table, parts: &Parts, bytes: usize, stamp: StatementStamp) -> Option<QueueKey> {
+        let bytes_max = (parts.cells(table).count() * MEMBER_BYTES_PER_CHUNK).min(GROUP_BYTES_MAX / 4);
+        if self.core.has_writes() || !self.held.is_empty() || bytes > bytes_max {
             return None;
         }
-        let (view, parts) = (self.inner.cluster.catalog.current(), Parts::try_new(table, rows).ok()?);
+        let view = self.inner.cluster.catalog.current();
         // New chunks count against the limit of their own statement.
         let chunks: Vec<_> = parts.cells(table).map(|cell| view.chunk_at(cell)).collect::<Option<_>>()?;
         let destination = match &chunks[..] {
@@ -123,22 +128,24 @@ impl Transaction {
         let Ok(rows) = concat_batches(members[0].rows.schema_ref(), members.iter().map(|member| &member.rows)) else {
             return Ok(None);
         };
-        self.write_last(table, &rows, StatementStamp { snapshot, ..stamp }).await?;
+        self.write_last(table, &rows, Parts::try_new(table, &rows)?, StatementStamp { snapshot, ..stamp }).await?;
         Ok(self.commit().await?)
     }
 }
 
 impl CommitGroups {
-    fn enter(&self, key: QueueKey, rows: &RecordBatch, snapshot: Ts) -> Place {
+    fn enter(&self, key: QueueKey, rows: &RecordBatch, bytes: usize, snapshot: Ts) -> Place {
         let mut queues = self.lock();
-        let new = || CommitQueue { slots: Arc::new(Semaphore::new(SLOTS)), waiting: Vec::new() };
+        let new = || CommitQueue { slots: Arc::new(Semaphore::new(SLOTS)), waiting: Vec::new(), waiting_bytes: 0 };
         let queue = queues.entry(key).or_insert_with(new);
         let is_first = queue.waiting.is_empty();
         let slot = is_first.then(|| Arc::clone(&queue.slots).try_acquire_owned().ok()).flatten();
-        if slot.is_some() || queue.waiting.len() == MEMBERS_MAX {
+        let waiting_bytes = if is_first { bytes } else { queue.waiting_bytes + bytes };
+        if slot.is_some() || waiting_bytes > GROUP_BYTES_MAX {
             return Place::Alone(slot);
         }
         let (answer, receiver) = oneshot::channel();
+        queue.waiting_bytes = waiting_bytes;
         queue.waiting.push(Member { rows: rows.clone(), snapshot, answer });
         Place::InGroup(receiver, is_first.then(|| Arc::clone(&queue.slots)))
     }
