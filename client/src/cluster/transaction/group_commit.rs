@@ -1,4 +1,4 @@
-//! Group commit at the gateway: small concurrent inserts into a table share one transaction, and so its calls, write
+//! Group commit at the gateway: concurrent inserts into a table share one transaction, and so its calls, write
 //! intents and commit record (R50). An insert that finds a free slot waits for no other.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -21,11 +21,12 @@ use crate::cluster::split::Parts;
 /// Rounds of one queue that run at a time: one is being synced while the next one travels.
 const SLOTS: usize = 2;
 /// Longest wait of a round for a slot and for further members, so that commits that hang hold back no others.
-const SLOT_WAIT: Duration = Duration::from_millis(50);
-/// Size of an insert that may join a group. The rows of a larger one cost more than its commit.
-const MEMBER_BYTES_MAX: usize = 32 << 10;
-/// Inserts of a round: 512 x 32 KiB = 16 MiB, a quarter of the longest write.
-const MEMBERS_MAX: usize = 512;
+const SLOT_WAIT: Duration = Duration::from_millis(500);
+/// Size of an insert that may join a group, for each chunk that it writes. More rows cost more than their commit. So the
+/// more nodes a batch is spread over, the larger it may be.
+const MEMBER_BYTES_PER_CHUNK: usize = 64 << 10;
+/// Size of a round: a quarter of the longest write.
+const GROUP_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Default)]
 pub(super) struct CommitGroups(Mutex<HashMap<QueueKey, CommitQueue>>);
@@ -33,6 +34,7 @@ pub(super) struct CommitGroups(Mutex<HashMap<QueueKey, CommitQueue>>);
 struct CommitQueue {
     slots: Arc<Semaphore>,
     waiting: Vec<Member>,
+    waiting_bytes: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -74,10 +76,12 @@ impl Transaction {
         &mut self,
         table: &Arc<Table>,
         rows: &RecordBatch,
+        parts: &Parts,
         stamp: StatementStamp,
     ) -> GroupAnswer {
-        let Some((key, chunk)) = self.queue_key(table, rows, stamp) else { return Ok(None) };
-        let (answer, slots) = match self.inner.groups.enter(key.clone(), chunk, rows, stamp.snapshot) {
+        let bytes = batch_bytes(rows);
+        let Some((key, chunk)) = self.queue_key(table, parts, bytes, stamp) else { return Ok(None) };
+        let (answer, slots) = match self.inner.groups.enter(key.clone(), chunk, rows, bytes, stamp.snapshot) {
             Place::InGroup(answer, slots) => (answer, slots),
             Place::Alone(slot) => {
                 self.commit_slot = slot;
@@ -96,13 +100,15 @@ impl Transaction {
     fn queue_key(
         &self,
         table: &Table,
-        rows: &RecordBatch,
+        parts: &Parts,
+        bytes: usize,
         stamp: StatementStamp,
     ) -> Option<(QueueKey, Option<ChunkId>)> {
-        if self.core.has_writes() || !self.held.is_empty() || !is_small(rows) {
+        let bytes_max = (parts.cells(table).count() * MEMBER_BYTES_PER_CHUNK).min(GROUP_BYTES_MAX / 4);
+        if self.core.has_writes() || !self.held.is_empty() || bytes > bytes_max {
             return None;
         }
-        let (view, parts) = (self.inner.cluster.catalog.current(), Parts::try_new(table, rows).ok()?);
+        let view = self.inner.cluster.catalog.current();
         // New chunks count against the limit of their own statement.
         let chunks: Vec<_> = parts.cells(table).map(|cell| view.chunk_at(cell)).collect::<Option<_>>()?;
         let (destination, chunk) = match &chunks[..] {
@@ -132,7 +138,7 @@ impl Transaction {
         let Ok(rows) = concat_batches(members[0].rows.schema_ref(), members.iter().map(|member| &member.rows)) else {
             return Ok(None);
         };
-        self.write_last(table, &rows, StatementStamp { snapshot, ..stamp }).await?;
+        self.write_last(table, &rows, Parts::try_new(table, &rows)?, StatementStamp { snapshot, ..stamp }).await?;
         Ok(self.commit().await?)
     }
 }
@@ -167,29 +173,31 @@ impl CommitGroups {
     /// Lets the sessions that are ready to run join first. On a busy gateway most writers wait for a thread, not for a
     /// slot, and groups would stay small. An idle gateway returns from the yield at once.
     async fn gather(&self, key: &QueueKey, deadline: Instant) {
-        let member_count = || self.lock().get(key).map_or(0, |queue| queue.waiting.len());
+        let waiting_bytes = || self.lock().get(key).map_or(0, |queue| queue.waiting_bytes);
         let mut counted = 0;
         while Instant::now() < deadline {
-            let count = member_count();
+            let bytes = waiting_bytes();
             // Inserts that find the round full commit alone, so it starts well before that.
-            if count == counted || count >= MEMBERS_MAX / 2 {
+            if bytes == counted || bytes >= GROUP_BYTES_MAX / 2 {
                 return;
             }
-            counted = count;
+            counted = bytes;
             tokio::task::yield_now().await;
         }
     }
 
-    fn enter(&self, key: QueueKey, chunk: Option<ChunkId>, rows: &RecordBatch, snapshot: Ts) -> Place {
+    fn enter(&self, key: QueueKey, chunk: Option<ChunkId>, rows: &RecordBatch, bytes: usize, snapshot: Ts) -> Place {
         let mut queues = self.lock();
-        let new = || CommitQueue { slots: Arc::new(Semaphore::new(SLOTS)), waiting: Vec::new() };
+        let new = || CommitQueue { slots: Arc::new(Semaphore::new(SLOTS)), waiting: Vec::new(), waiting_bytes: 0 };
         let queue = queues.entry(key).or_insert_with(new);
         let is_first = queue.waiting.is_empty();
         let slot = is_first.then(|| Arc::clone(&queue.slots).try_acquire_owned().ok()).flatten();
-        if slot.is_some() || queue.waiting.len() == MEMBERS_MAX {
+        let waiting_bytes = if is_first { bytes } else { queue.waiting_bytes + bytes };
+        if slot.is_some() || waiting_bytes > GROUP_BYTES_MAX {
             return Place::Alone(slot);
         }
         let (answer, receiver) = oneshot::channel();
+        queue.waiting_bytes = waiting_bytes;
         queue.waiting.push(Member { chunk, rows: rows.clone(), snapshot, answer });
         Place::InGroup(receiver, is_first.then(|| Arc::clone(&queue.slots)))
     }
@@ -205,9 +213,4 @@ impl CommitGroups {
     fn lock(&self) -> MutexGuard<'_, HashMap<QueueKey, CommitQueue>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// The size of the buffers is cheaper to find than that of the rows, and is never less.
-fn is_small(rows: &RecordBatch) -> bool {
-    rows.get_array_memory_size() <= MEMBER_BYTES_MAX || batch_bytes(rows) <= MEMBER_BYTES_MAX
 }
