@@ -473,9 +473,12 @@ impl Running {
             }
             Some(NodeRole::Access) => Command::SetNodeState { node, state: NodeState::Draining },
         };
-        match self.command(command).await? {
-            Ok(_) => self.wait_gone(node).await,
-            Err(leader) => Ok(Some(leader)),
+        match self.command(command).await {
+            Ok(Ok(_)) => self.wait_gone(node).await,
+            Ok(Err(leader)) => Ok(Some(leader)),
+            // The removal that an earlier attempt began was committed just before this command.
+            Err(_) if self.group.read(|state| state.catalog.node(node).is_none()) => Ok(None),
+            Err(refusal) => Err(refusal),
         }
     }
 

@@ -771,3 +771,21 @@ async fn a_node_that_joins_during_creation_does_not_get_the_founders_id() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_removals_of_one_node_all_succeed() {
+    let mut lab = Lab::new(3).await;
+    let follower = (lab.wait_leader().await + 1) % 3;
+    let (client, leaving) = (lab.client(), lab.nodes[follower].status().await.node);
+    // Calls keep arriving until the first has ended, so some come while the removal is being committed.
+    let mut calls: Vec<JoinHandle<_>> = Vec::new();
+    while !calls.first().is_some_and(JoinHandle::is_finished) && calls.len() < 2_000 {
+        let client = client.clone();
+        calls.push(tokio::spawn(async move { client.leave(leaving, deadline()).await }));
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    for call in calls {
+        call.await.unwrap().unwrap();
+    }
+    lab.stop_all().await;
+}
