@@ -7,7 +7,8 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use meridian_engine::visibility::View;
 use meridian_engine::{Answer, KeyMatches, KeySearch, Shard};
-use meridian_proto::rows::{decode_rows, encode_rows, nullable_schema};
+use meridian_proto::rows::{decode_rows, encode_rows};
+use meridian_proto::schema::nullable_schema;
 use meridian_proto::{CommandId, Refusal, SchemaVersion, TransactionId, Ts, wire};
 
 use crate::bridge::Lane;

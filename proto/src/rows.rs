@@ -19,14 +19,13 @@ use std::slice;
 use arrow::array::RecordBatch;
 use arrow::buffer::BooleanBuffer;
 use arrow::buffer::Buffer;
-use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
+use arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use arrow::ipc::reader::read_record_batch;
 use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, IpcWriteOptions};
 use arrow::ipc::{MessageHeader, root_as_message};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::refusal::Refusal;
-use crate::schema::Column;
 
 const PREFIX_BYTES: usize = 8;
 
@@ -62,12 +61,6 @@ pub fn encode_rows(batch: &RecordBatch) -> Result<Bytes, RowsError> {
     bytes.put_bytes(0, padding);
     bytes.put_slice(&encoded.arrow_data);
     Ok(bytes.freeze())
-}
-
-/// A schema of these columns in which each may be NULL, as in rows from before a column became NOT NULL.
-pub fn nullable_schema<'a>(columns: impl IntoIterator<Item = &'a Column>) -> SchemaRef {
-    let fields: Vec<_> = columns.into_iter().map(|column| column.sql_type.field("", true)).collect();
-    SchemaRef::new(Schema::new(fields))
 }
 
 /// The size of a batch's own rows. Its buffers may be shared with others.

@@ -115,3 +115,9 @@ impl TableSchema {
         self.columns.iter().position(|column| column.id == id)
     }
 }
+
+/// A schema of these columns in which each may be NULL, as in rows from before a column became NOT NULL.
+pub fn nullable_schema<'a>(columns: impl IntoIterator<Item = &'a Column>) -> SchemaRef {
+    let fields: Vec<_> = columns.into_iter().map(|column| column.sql_type.field("", true)).collect();
+    SchemaRef::new(Schema::new(fields))
+}

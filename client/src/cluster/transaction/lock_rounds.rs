@@ -1,6 +1,6 @@
 //! Locks and key searches in many chunks, with one call to each node and all calls in parallel (R46).
 //!
-//! A round waits for no lock. If a chunk is busy, the locks of the later chunks are revoked, and are asked for again one
+//! A round waits for no lock. If a chunk is busy, the locks of the later chunks are revoked, and requested again one
 //! chunk at a time. So transactions still wait in the order of chunks, and equal batches cannot deadlock.
 
 use std::collections::BTreeMap;

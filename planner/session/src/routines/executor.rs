@@ -50,7 +50,7 @@ pub(crate) struct RoutineExecutor<'s> {
 enum EnteredBlock {
     Subtransaction {
         mark: Box<Mark>,
-        settings: Settings,
+        settings: Box<Settings>,
         cursor_mark: u64,
     },
     /// The former values of the settings that a routine has changed.
@@ -185,7 +185,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
                 BlockKind::Routine(callee) => self.enter_routine(callee)?,
                 BlockKind::Subtransaction => {
                     let mark = Box::new(self.session.open_mut()?.mark());
-                    let settings = self.session.settings().clone();
+                    let settings = Box::new(self.session.settings().clone());
                     EnteredBlock::Subtransaction { mark, settings, cursor_mark: self.session.cursors.mark() }
                 }
             };
@@ -211,7 +211,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
                     if !self.session.is_reader() {
                         self.session.go_back(*mark).await?;
                     }
-                    self.session.settings().go_back_to(settings);
+                    self.session.settings().go_back_to(*settings);
                     self.session.code.cache.invalidate();
                 }
                 EnteredBlock::Subtransaction { .. } => {}

@@ -13,7 +13,8 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::Prehashed;
 use meridian_proto::row_hash::numbers_of_times;
-use meridian_proto::rows::{decode_rows, encode_rows, nullable_schema};
+use meridian_proto::rows::{decode_rows, encode_rows};
+use meridian_proto::schema::nullable_schema;
 use meridian_proto::{ChunkId, Refusal, Ts, wire};
 
 use super::ConstraintChecker;
@@ -154,7 +155,7 @@ impl ConstraintChecker {
         Ok(Some(KeyConflicts { by_key, snapshot }))
     }
 
-    /// Locks keys without a search. Returns whether the rows are newer than all of their chunks, and so their keys free.
+    /// Locks keys without a search. Returns whether the rows are newer than their chunks, so that no key is taken.
     async fn lock_as_newest(
         &mut self,
         table: &Table,
@@ -226,7 +227,7 @@ impl ConstraintChecker {
         })
     }
 
-    /// The numbers of each chunk's rows, in the order of the chunks' ids. Chunks without any of the hashes are left out.
+    /// The numbers of each chunk's rows, ordered by chunk id. Chunks without any of the hashes are left out.
     async fn keyed_rows_by_chunk(
         &mut self,
         table: &Arc<Table>,
