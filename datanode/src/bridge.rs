@@ -448,13 +448,11 @@ async fn live<S, R, O, Fut>(
         }
     };
     while let Ok(Message::Run { lane, job }) = messages.recv_async().await {
+        // A look-up or key search would otherwise pause for the slice of whoever worked before the shard was idle.
+        pace::begin();
         let queue = match lane {
             Lane::Write | Lane::Replication | Lane::Control => queues.write,
-            Lane::Scan => {
-                // A look-up would otherwise rest for the slice of whoever worked before the shard was idle.
-                pace::begin();
-                queues.scan
-            }
+            Lane::Scan => queues.scan,
         };
         queue.spawn(job(owned.clone())).detach();
     }
@@ -541,15 +539,18 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_short_scan_on_an_idle_shard_does_not_pause() {
-        let (handle, mut went_through) = (counter().await, false);
-        // The kernel may take the core away for a whole slice, but not every time.
-        for _ in 0..50 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-            let scan = |_| async { Ok(futures::FutureExt::now_or_never(pace::breathe_reading()).is_some()) };
-            went_through |= handle.call(Lane::Scan, scan).await.unwrap();
+    async fn a_short_request_on_an_idle_shard_does_not_pause() {
+        let handle = counter().await;
+        for lane in [Lane::Scan, Lane::Write] {
+            let mut went_through = false;
+            // The kernel may take the core away for a whole slice, but not every time.
+            for _ in 0..50 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                let read = |_| async { Ok(futures::FutureExt::now_or_never(pace::breathe_reading()).is_some()) };
+                went_through |= handle.call(lane, read).await.unwrap();
+            }
+            assert!(went_through, "{lane:?}");
         }
-        assert!(went_through);
         stop(&handle).await;
     }
 
