@@ -32,6 +32,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Largest header list of a request. Nodes send a path and a few short headers.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// Longest HTTP/2 frame of a request. Each frame costs its sender a system call, and the default is 16 KiB.
+const FRAME_BYTES_MAX: u32 = 1 << 20;
 
 type Answer = Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
 type Handler = Arc<dyn Fn(http::Request<Body>) -> Answer + Send + Sync>;
@@ -184,6 +186,7 @@ fn server() -> Server {
     Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES_MAX)
         .max_concurrent_streams(STREAMS_MAX)
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         // Many canceled statements at once are no attack. With h2's default limit of 20, they ended the connection for
