@@ -41,6 +41,7 @@ pub const ACCESS_NODES: usize = 3;
 pub const SHARDS: usize = 2;
 /// Every node has an IP address of its own, and these ports on it.
 const SQL_PORT: u16 = 24433;
+pub const HTTP_PORT: u16 = 24434;
 const CLUSTER_PORT: u16 = 24435;
 const ADMIN_PORT: u16 = 24436;
 /// Small limits, so that flushes and the recycling of logs happen within a short run.
@@ -431,6 +432,8 @@ impl Lab {
         if !node.is_removed {
             command.args(["--role", role]).arg(format!("--join={}", self.access_addresses(Some(index))));
         }
+        // The first release has neither a store nor this port.
+        command.args(self.store().map(|_| format!("--grpc-listen={}", node.address(HTTP_PORT))));
         let purpose = if node.is_removed { "restore" } else { "backup" };
         command.args(self.store().map(|store| format!("--set={}", store_key(purpose, store))));
         let tier = self.store().filter(|_| self.has_tier && !node.is_removed);

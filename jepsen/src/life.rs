@@ -2,7 +2,7 @@
 //!
 //! Its `clients` run each `script` on the tables of the `schema` and on a `model`, and `checks` compare the two all the
 //! time. No history is kept, only a `summary`, with the runs of background `tasks` and samples to judge `growth`.
-//! Restored `backups` are compared with the model too, and `bursts` of inserts with their answers.
+//! Restored `backups` are compared with the model too, and `bursts` of inserts and `points` with their answers.
 //!
 //! Modules in order; each uses only those before it.
 
@@ -17,6 +17,7 @@ mod application;
 mod checks;
 mod clients;
 mod bursts;
+mod points;
 mod backups;
 
 use std::cell::RefCell;
@@ -104,6 +105,8 @@ impl Life {
             join_all((0..writer_count).map(|number| application.write_on(number, random(number), pause))),
             join_all((0..READERS).map(|number| application.read_on(number, random(writer_count + number), pause))),
             application.burst_on(),
+            // The releases without backups do not merge points either.
+            join_all(self.store.iter().map(|_| application.send_points_on())),
             application.tick_on(),
             application.operate_on(&self.handing_over),
             join_all(self.store.iter().map(|_| application.restore_on())),

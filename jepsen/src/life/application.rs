@@ -108,7 +108,7 @@ impl Application {
         Session::open(self.gateways[connection.gateway]).await.map_err(|error| Failure::new("08001", error.to_string()))
     }
 
-    fn count(&self, kind: &str, failure: Option<&Failure>) {
+    pub fn count(&self, kind: &str, failure: Option<&Failure>) {
         self.summary.borrow_mut().calls.entry(kind.to_owned()).or_default()[outcome(failure)] += 1;
         let Some(failure) = failure else { return };
         self.summary.borrow_mut().errors.entry(failure.code.clone()).or_insert((0, failure.message.clone())).0 += 1;

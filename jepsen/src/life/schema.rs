@@ -121,6 +121,9 @@ pub fn tables(tenant_count: i64, copies: u8) -> Vec<String> {
         ),
         format!("CREATE TABLE samples (device int NOT NULL, {columns}, UNIQUE (device, time))"),
         format!("CREATE TABLE events (device int NOT NULL, {columns})"),
+        "CREATE TABLE points (time timestamptz, device text, early bigint, late bigint, PRIMARY KEY (device, time))"
+            .to_owned(),
+        format!("SELECT create_hypertable('points', 'time', 'device', 2, replication_factor => {copies})"),
         "CREATE TABLE bursts (device int, time int, number int, PRIMARY KEY (device, time))".to_owned(),
         format!(
             "SELECT create_hypertable('bursts', 'time', 'device', 2,

@@ -1,0 +1,84 @@
+//! Line protocol. Each request goes to two access nodes at once, and is repeated until one acknowledges it. It has new
+//! points, and a further field for older ones. In whatever order the copies arrive, they must merge into the same rows.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::application::{Application, Connection};
+use super::calls::{Failure, query};
+use super::model::{Anomaly, Finding};
+use crate::lab::{HTTP_PORT, PATIENCE, Session};
+
+const SERIES: usize = 6;
+/// Rounds after which a point gets its second field. By then its row is flushed.
+const LATE_ROUNDS: usize = 3;
+/// Rounds that are checked after each request. Older ones are deleted.
+const ROUNDS_KEPT: usize = 10;
+const ROUND_PAUSE: Duration = Duration::from_secs(2);
+
+impl Application {
+    pub async fn send_points_on(&self) {
+        let (mut connection, mut round) = (Connection::new(0), 0);
+        for attempt in (0..).take_while(|_| !self.is_stopped.get()) {
+            let lines = lines_of(round);
+            let gateways = [attempt, attempt + 1].map(|number| self.gateways[number % self.gateways.len()]);
+            let answers = join_all(gateways.map(|gateway| post(gateway, &lines))).await;
+            answers.iter().for_each(|answer| self.count("line protocol", answer.as_ref().err()));
+            if answers.iter().any(Result::is_ok) {
+                let check = async |session: &Session| check(session, round).await;
+                self.report(self.call(&mut connection, "check of points", check).await.ok().flatten());
+                round += 1;
+            }
+            sleep(ROUND_PAUSE).await;
+        }
+    }
+}
+
+fn lines_of(round: usize) -> String {
+    let fields = [("early", round)].into_iter().chain(round.checked_sub(LATE_ROUNDS).map(|time| ("late", time)));
+    let lines =
+        |(field, time)| (0..SERIES).map(move |device| format!("points,device={device} {field}={time}i {time}\n"));
+    fields.flat_map(lines).collect()
+}
+
+async fn post(gateway: SocketAddr, lines: &str) -> Result<(), Failure> {
+    let exchange = async {
+        let mut stream = TcpStream::connect((gateway.ip(), HTTP_PORT)).await?;
+        let head = "POST /write?precision=s HTTP/1.1\r\nHost: localhost\r\nConnection: close";
+        stream.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{lines}", lines.len()).as_bytes()).await?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.map(|_| answer)
+    };
+    let answer = timeout(PATIENCE, exchange).await.ok().and_then(Result::ok).unwrap_or_default();
+    let message = answer.lines().last().unwrap_or("no answer").to_owned();
+    match answer.split(' ').nth(1) {
+        Some("204") => Ok(()),
+        Some("503") | None => Err(Failure { is_unknown: true, ..Failure::new("08007", message) }),
+        Some(status) => Err(Failure::new(&format!("HTTP {status}"), message)),
+    }
+}
+
+async fn check(session: &Session, round: usize) -> Result<Option<Finding>, Failure> {
+    let first = round.saturating_sub(ROUNDS_KEPT);
+    query(session, &format!("DELETE FROM points WHERE time < to_timestamp({first})")).await?;
+    let select = format!(
+        "SELECT concat(device, ':', early, ':', late) FROM points WHERE time >= to_timestamp({first}) ORDER BY time, device"
+    );
+    let stored = query(session, &select).await?.concat();
+    let rows_at = |time: usize| {
+        let late = if time + LATE_ROUNDS <= round { time.to_string() } else { String::new() };
+        (0..SERIES).map(move |device| format!("{device}:{time}:{late}"))
+    };
+    let expected: Vec<_> = (first..=round).flat_map(rows_at).collect();
+    let anomaly = match stored.len().cmp(&expected.len()) {
+        std::cmp::Ordering::Less => Anomaly::Lost,
+        std::cmp::Ordering::Equal => Anomaly::Changed,
+        std::cmp::Ordering::Greater => Anomaly::Doubled,
+    };
+    Ok((stored != expected).then(|| (anomaly, format!("the points after round {round} are {stored:?}"))))
+}
