@@ -156,7 +156,7 @@ impl Scanner<'_> {
                 (Some(b' ' | b'\t' | b'\n' | b'\r' | 12), _) => self.at += 1,
                 (Some(b'-'), Some(b'-')) => {
                     let rest = &self.text[self.at..];
-                    self.at += rest.find('\n').unwrap_or(rest.len());
+                    self.at += rest.find(['\n', '\r']).unwrap_or(rest.len());
                 }
                 (Some(b'/'), Some(b'*')) => self.skip_comment()?,
                 _ => return Some(self.at > start),
@@ -327,6 +327,7 @@ mod tests {
             "SELECT \"a 'b\"\"\" FROM t WHERE x IN (1,.5,'é')",
             "SELECT \"a 'b\"\"\" FROM t WHERE x IN (<number>,<number>,<text>)",
         );
+        check("SELECT a FROM t -- one\rWHERE a = 1", "SELECT a FROM t WHERE a = <number>");
         check("(SELECT date '2024-01-01' - 7)", "(SELECT date <text> - <number>)");
         check("WITH größe AS (SELECT 1) SELECT * FROM größe;;", "WITH größe AS (SELECT <number>) SELECT * FROM größe");
     }
