@@ -23,8 +23,7 @@ impl<'a> InsertText<'a> {
             (word[0] == b')' || word[0].is_ascii_whitespace()) && word[1..].eq_ignore_ascii_case(b"values")
         };
         let (head, rows) = text.split_at(text.as_bytes().windows(7).position(is_keyword)? + 7);
-        // The word must not lie in a comment or a name.
-        if head.bytes().any(|byte| b"'-/$;".contains(&byte)) || head.matches('"').count() % 2 == 1 {
+        if !ends_at_top_level(head) {
             return None;
         }
         let rows = Values::scan(rows)?;
@@ -46,6 +45,21 @@ impl<'a> InsertText<'a> {
     pub fn row_count(&self) -> usize {
         self.rows.row_count()
     }
+}
+
+/// Whether a text surely ends within its first statement, and in no comment, string, quoted name or subquery.
+fn ends_at_top_level(text: &str) -> bool {
+    let (mut depth, mut is_quoted) = (0_isize, false);
+    for byte in text.bytes() {
+        match byte {
+            b'"' => is_quoted = !is_quoted,
+            b'\'' | b'-' | b'/' | b'$' | b';' => return false,
+            b'(' if !is_quoted => depth += 1,
+            b')' if !is_quoted => depth -= 1,
+            _ => {}
+        }
+    }
+    depth == 0 && !is_quoted
 }
 
 fn shape_of(head: &str, rows: &ScannedRows<'_>) -> Option<String> {

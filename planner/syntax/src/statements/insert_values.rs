@@ -141,7 +141,8 @@ impl Values {
         values.casts = vec![None; values.width];
         for (column, cast) in columns.iter().zip(&mut values.casts) {
             if let Some(name) = column.cast.filter(|name| !name.is_empty()) {
-                *cast = Some(SqlType::parse(name).filter(|sql_type| !matches!(sql_type, SqlType::Char(_)))?);
+                *cast =
+                    Some(SqlType::parse(name).filter(|sql_type| !matches!(sql_type.innermost(), SqlType::Char(_)))?);
             }
         }
         Some(ScannedRows { values, columns, rest })
@@ -241,7 +242,8 @@ impl Values {
 
     fn negative(&mut self, digits: &str) -> Cell {
         // A number literal is a numeric, which has no negative zero.
-        let is_zero = digits.bytes().all(|byte| matches!(byte, b'0' | b'.'));
+        let is_zero =
+            digits.bytes().take_while(|byte| !matches!(byte, b'e' | b'E')).all(|byte| matches!(byte, b'0' | b'.'));
         Cell::Number(self.keep(if is_zero { "" } else { "-" }).start..self.keep(digits).end)
     }
 
@@ -287,6 +289,10 @@ impl Values {
         }
         key.extend(self.casts.iter().flat_map(|cast| cast.as_ref().map_or(0, SqlType::oid).to_le_bytes()));
         Some(())
+    }
+
+    pub fn has_cast(&self, column: usize) -> bool {
+        self.casts[column].is_some()
     }
 
     pub fn has_variables(&self) -> bool {

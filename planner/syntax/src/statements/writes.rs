@@ -147,7 +147,7 @@ pub fn writes_or_locks(tree: &impl ast::Visit) -> bool {
 pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statement, SqlError> {
     let mut search = OperationSearch::default();
     tree.walk(&mut search).break_value().map_or(Ok(()), Err)?;
-    let OperationSearch { operation_count, has_returning } = search;
+    let OperationSearch { operation_count, has_returning, has_string_as_name } = search;
     let (main, with) = match &tree {
         ast::Statement::Query(query) => (write_of(query).unwrap_or(&tree), query.with.as_ref()),
         write => (write, None),
@@ -169,7 +169,7 @@ pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statemen
             let is_single =
                 operation_count == 1 && matches!(&tree, ast::Statement::Update(_) | ast::Statement::Delete(_));
             let fingerprint = fingerprint_of(cursor, has_returning && is_single);
-            let has_shape = is_single && returns_only_names(cursor) && !has_ignored();
+            let has_shape = is_single && !has_string_as_name && returns_only_names(cursor) && !has_ignored();
             let shape = has_shape.then(|| fingerprint_of(cursor, false)).flatten().map(|whole| whole.shape().into());
             Ok(variant(Arc::new(WriteStatement { tree: Box::new(tree).into(), fingerprint, has_returning, shape })))
         }
@@ -205,6 +205,8 @@ fn fingerprint_of(cursor: &Cursor, ends_with_returning: bool) -> Option<Fingerpr
 struct OperationSearch {
     operation_count: usize,
     has_returning: bool,
+    /// Whether a name is in single quotes. A shape would leave the name out, as if it were a constant.
+    has_string_as_name: bool,
 }
 
 impl OperationSearch {
@@ -222,6 +224,11 @@ impl ast::Visitor for OperationSearch {
 
     fn post_visit_statement(&mut self, statement: &ast::Statement) -> ControlFlow<SqlError> {
         self.note_write(statement).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    }
+
+    fn pre_visit_ident(&mut self, name: &ast::Ident) -> ControlFlow<SqlError> {
+        self.has_string_as_name |= name.quote_style == Some('\'');
+        ControlFlow::Continue(())
     }
 
     fn post_visit_query(&mut self, query: &ast::Query) -> ControlFlow<SqlError> {

@@ -257,3 +257,35 @@ UPDATE counted SET v = DEFAULT WHERE id > 0;
 UPDATE counted SET v = DEFAULT WHERE id > 0;
 UPDATE counted SET v = DEFAULT WHERE id > 0;
 SELECT v FROM counted ORDER BY v;
+
+-- Constants that are read without the parser.
+CREATE TABLE direct (id int, at timestamptz, f float8, texts text[], letters char[], a interval day, b interval day);
+INSERT INTO direct (a, b) VALUES ('1', '1'::interval) RETURNING a, b;
+INSERT INTO direct VALUES (1, 'now', -0e0) RETURNING at = now(), f::text;
+INSERT INTO direct (texts, letters) VALUES ('{abc}'::bpchar[], '{abc}'::char[]) RETURNING texts, letters;
+
+-- The VALUES of a subquery are not the statement's rows.
+INSERT INTO direct (VALUES (2)) RETURNING id, 3 IN ( VALUES (3));
+INSERT INTO direct (VALUES (1 + 1, NULL)) RETURNING id, at, (4, 'epoch') IN ( VALUES (2 + 2, 'epoch'));
+
+-- A name in single quotes, which PostgreSQL rejects, is no constant.
+CREATE TABLE spared (id int PRIMARY KEY, a int, b int);
+CREATE TABLE emptied (id int PRIMARY KEY, a int, b int);
+INSERT INTO spared VALUES (1), (2), (3);
+INSERT INTO emptied VALUES (1), (2), (3);
+--! DELETE FROM 'spared' WHERE id = 0;
+--! DELETE FROM 'spared' WHERE id = 0;
+--! DELETE FROM 'spared' WHERE id = 0;
+--! DELETE FROM 'emptied' WHERE id = 1;
+--! DELETE FROM 'emptied' WHERE id = 2;
+--! DELETE FROM 'emptied' WHERE id = 3;
+--! SELECT (SELECT count(*) FROM spared), (SELECT count(*) FROM emptied);
+--> 3|0
+--! UPDATE spared SET ('a', 'b') = (1, 2) WHERE id = 1;
+--! UPDATE spared SET ('a', 'b') = (1, 2) WHERE id = 1;
+--! UPDATE spared SET ('a', 'b') = (1, 2) WHERE id = 1;
+--! UPDATE spared SET ('b', 'a') = (1, 2) WHERE id = 1;
+--! UPDATE spared SET ('b', 'a') = (1, 2) WHERE id = 1;
+--! UPDATE spared SET ('b', 'a') = (1, 2) WHERE id = 1;
+--! SELECT a, b FROM spared WHERE id = 1;
+--> 2|1

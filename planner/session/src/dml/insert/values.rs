@@ -20,6 +20,7 @@ use meridian_planner_logical::plan::Planning;
 use meridian_planner_physical::texts::texts_of;
 use meridian_planner_syntax::statements::insert_values::{Cell, Values};
 use meridian_proto::SqlType;
+use meridian_proto::modifier::Modifier;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_PARAMETER};
 
@@ -45,13 +46,11 @@ impl WriteExecutor<'_> {
         computed: &ComputedCells,
         context: &WriteContext<'_>,
     ) -> Result<RecordBatch, SqlError> {
-        let cells = Cells {
-            values,
-            rows: rows.clone(),
-            computed,
-            parameters: context.parameters,
-            format: self.session.format(),
-        };
+        let mut format = self.session.format();
+        // Outside of a transaction, only the statement knows the time that 'now' means.
+        format.now_us =
+            format.now_us.or_else(|| context.environment.get().map(|environment| environment.transaction_us));
+        let cells = Cells { values, rows: rows.clone(), computed, parameters: context.parameters, format };
         let generic = context.generic.map(|generic| (generic, self.environment_in(context)));
         let columns = maker.given.iter().enumerate().map(|(index, position)| {
             let column = (&maker.table.schema.columns[*position], &maker.types[*position]);
@@ -143,6 +142,8 @@ impl Cells<'_> {
             SqlType::Varchar(_) | SqlType::Char(_) => &SqlType::Text,
             other => other,
         };
+        // A cast reads its text without the fields of the column: '1'::interval is a second.
+        let modifier = column.base_modifier().filter(|_| !self.values.has_cast(index));
         let mut builder = ColumnBuilder::new(read_as, self.rows.len());
         // Values that are not read from a text, with their rows: finished ones, then the parameters of each other type.
         let mut parts: Vec<(Vec<ScalarValue>, Vec<usize>)> = Vec::new();
@@ -159,7 +160,7 @@ impl Cells<'_> {
                     }
                 }
                 Err(cell) => {
-                    self.push(cell, column, &mut builder)?;
+                    self.push(cell, modifier, &mut builder)?;
                     continue;
                 }
             };
@@ -194,11 +195,11 @@ impl Cells<'_> {
         })
     }
 
-    fn push(&self, cell: &Cell, column: &Column, builder: &mut ColumnBuilder) -> Result<(), SqlError> {
+    fn push(&self, cell: &Cell, modifier: Option<Modifier>, builder: &mut ColumnBuilder) -> Result<(), SqlError> {
         match cell {
             Cell::Text(text) | Cell::Number(text) => {
                 let text = self.values.text(text);
-                let text = column.base_modifier().map_or(Cow::Borrowed(text), |modifier| with_fields(text, modifier));
+                let text = modifier.map_or(Cow::Borrowed(text), |modifier| with_fields(text, modifier));
                 builder.push_text(text.as_bytes(), &self.format)?;
             }
             Cell::Bool(value) => builder.push_text(if *value { b"t" } else { b"f" }, &self.format)?,
