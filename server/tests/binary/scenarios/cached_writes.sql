@@ -266,7 +266,7 @@ INSERT INTO direct (texts, letters) VALUES ('{abc}'::bpchar[], '{abc}'::char[]) 
 
 -- The VALUES of a subquery are not the statement's rows.
 INSERT INTO direct (VALUES (2)) RETURNING id, 3 IN ( VALUES (3));
-INSERT INTO direct (VALUES (1 + 1, NULL)) RETURNING id, at, (4, 'epoch') IN ( VALUES (2 + 2, 'epoch'));
+INSERT INTO direct (VALUES (1 + 1, NULL)) RETURNING id, at, EXISTS ( VALUES (2 + 2, 'epoch'));
 
 -- A name in single quotes, which PostgreSQL rejects, is no constant.
 CREATE TABLE spared (id int PRIMARY KEY, a int, b int);
