@@ -339,8 +339,8 @@ async fn a_backup_of_format_1_is_restored() {
     let (sql, expected) = (restored.connect().await, fresh.connect().await);
     sql.run("CALL restore_cluster()").await;
     fill(&expected).await;
-    // Views had no options in format 1.
-    expected.run("ALTER VIEW named RESET (security_barrier)").await;
+    // Format 1 had neither options of views nor columns that were added without a rewrite.
+    expected.run("ALTER VIEW named RESET (security_barrier); ALTER TABLE readings DROP COLUMN unit").await;
     // Verifiers have a random salt.
     for query in STATE.iter().filter(|query| !query.contains("rolpassword")) {
         assert_eq!(sql.rows(query).await, expected.rows(query).await, "{query}");

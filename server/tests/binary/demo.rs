@@ -79,6 +79,12 @@ fn the_next_demo_removes_the_files(temporary: &Path) {
     let folders = || std::fs::read_dir(temporary).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
     let left = folders();
     assert_eq!(left.len(), 1, "{left:?}");
+    // An ending process loses its command line before its locks.
+    for node in std::fs::read_dir(&left[0]).unwrap() {
+        if let Ok(file) = std::fs::File::open(node.unwrap().path().join("lock")) {
+            file.lock().unwrap();
+        }
+    }
     let mut command = binary();
     command.arg("demo").env("TMPDIR", temporary).stdout(Stdio::null()).stderr(Stdio::null());
     let mut demo = command.spawn().unwrap();
