@@ -10,7 +10,8 @@
 //! failing.
 //!
 //! Spilled rows are of no use without memory to merge them. So the merge of each sort, and each side of a join of
-//! series, is guaranteed two of those least shares.
+//! series, is guaranteed two of those least shares. Merges may take all free memory, so they do not count against the
+//! quarter of the operators that read their rows.
 //!
 //! The memory of hash aggregates counts twice. They report memory only after they have used it, their buffers double
 //! when they grow, and they copy groups in order to spill or emit them.
@@ -41,6 +42,7 @@ pub struct OperatorPool {
 struct Held {
     spillers: usize,
     by_spillers: usize,
+    by_merges: usize,
     by_others: usize,
 }
 
@@ -57,17 +59,31 @@ impl OperatorPool {
 
 impl Held {
     fn of(&mut self, consumer: &MemoryConsumer) -> &mut usize {
-        if consumer.can_spill() { &mut self.by_spillers } else { &mut self.by_others }
+        if consumer.can_spill() {
+            &mut self.by_spillers
+        } else if is_merge(consumer) {
+            &mut self.by_merges
+        } else {
+            &mut self.by_others
+        }
+    }
+
+    fn unspillable(&self) -> usize {
+        self.by_merges + self.by_others
     }
 
     fn free(&self, bytes_max: usize) -> usize {
-        bytes_max.saturating_sub(self.by_spillers + self.by_others)
+        bytes_max.saturating_sub(self.by_spillers + self.unspillable())
     }
 
     /// The share of each operator that can spill.
     fn share(&self, bytes_max: usize) -> usize {
-        bytes_max.saturating_sub(self.by_others.max(bytes_max / OTHERS_PART)) / self.spillers.max(1)
+        bytes_max.saturating_sub(self.unspillable().max(bytes_max / OTHERS_PART)) / self.spillers.max(1)
     }
+}
+
+fn is_merge(consumer: &MemoryConsumer) -> bool {
+    MERGES.iter().any(|name| consumer.name().starts_with(name))
 }
 
 /// The bytes that count for a consumer: twice the real ones for a hash aggregate.
@@ -107,11 +123,12 @@ impl MemoryPool for OperatorPool {
             let whole = counted(consumer, reservation.size().saturating_add(additional));
             whole <= held.share(self.bytes_max).max(self.share_min)
                 || wanted <= free.saturating_sub(self.bytes_max / OTHERS_PART)
-        } else {
+        } else if is_merge(consumer) {
             wanted <= free
-                || held.by_others + wanted <= self.bytes_max / OTHERS_PART
-                || MERGES.iter().any(|name| consumer.name().starts_with(name))
-                    && reservation.size() + wanted <= 2 * self.share_min
+                || held.unspillable() + wanted <= self.bytes_max / OTHERS_PART
+                || reservation.size() + wanted <= 2 * self.share_min
+        } else {
+            wanted <= free || held.by_others + wanted <= self.bytes_max / OTHERS_PART
         };
         if !is_given {
             return Err(DataFusionError::ResourcesExhausted(format!(
@@ -127,7 +144,7 @@ impl MemoryPool for OperatorPool {
 
     fn reserved(&self) -> usize {
         let held = self.held();
-        held.by_spillers + held.by_others
+        held.by_spillers + held.unspillable()
     }
 
     fn memory_limit(&self) -> MemoryLimit {
@@ -160,6 +177,16 @@ mod tests {
         assert_eq!(pool.reserved(), 80);
         drop((join, groups));
         assert_eq!(pool.reserved(), 0);
+    }
+
+    #[test]
+    fn a_merge_that_takes_all_free_memory_leaves_room_for_its_reader() {
+        let pool: Arc<dyn MemoryPool> = Arc::new(OperatorPool::new(100, 0));
+        let merge = MemoryConsumer::new("ExternalSorterMerge[0]").register(&pool);
+        let window = MemoryConsumer::new("window").register(&pool);
+        merge.try_grow(100).unwrap();
+        window.try_grow(25).unwrap();
+        assert!(window.try_grow(1).is_err() && merge.try_grow(1).is_err());
     }
 
     #[test]

@@ -38,7 +38,7 @@ impl Small {
         let before = self.node.memory_bytes("VmRSS");
         let (answer, told) = match self.sql.try_rows(statement).await {
             Ok(rows) => (rows.join("\n"), String::new()),
-            Err(error) => (sqlstate_of(&error), error_of(&error)),
+            Err(error) => (sqlstate_of(&error), format!("{error:?}")),
         };
         assert_eq!(answer, expected, "{statement:.200}: {told}");
         let growth = self.node.memory_bytes("VmHWM").saturating_sub(before);
