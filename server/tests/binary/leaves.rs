@@ -300,8 +300,10 @@ async fn leaves_give_the_rows_of_the_plain_scan_over_segments_and_fresh_rows() {
     .await;
     check_all(&sql).await;
     // A transaction's own rows, and none of anybody else's.
-    sql.run("BEGIN; INSERT INTO m VALUES ('2024-01-10Z', 'd2', 1e9, 77, 'mine'), ('2024-01-10Z', NULL, 1, 1, 'mine')")
-        .await;
+    sql.run(
+        "BEGIN; INSERT INTO m VALUES ('2024-01-10Z', 'd2', 1e9, 77, 'mine'), ('2024-01-10 00:01Z', NULL, 1, 1, 'mine')",
+    )
+    .await;
     let other = node.connect().await;
     assert_eq!(other.one("SELECT count(*) FROM m WHERE note = 'mine'").await, "0");
     let before = other.one("SELECT count(*) FROM m").await;
