@@ -24,7 +24,7 @@ const SLOTS: usize = 2;
 const SLOT_WAIT: Duration = Duration::from_millis(500);
 /// Size of an insert that may join a group, for each chunk that it writes. More rows cost more than their commit. So
 /// the more nodes a batch is spread over, the larger it may be.
-const MEMBER_BYTES_PER_CHUNK: usize = 64 << 10;
+const MEMBER_BYTES_PER_CHUNK: usize = 256 << 10;
 /// Size of a round: a quarter of the longest write.
 const GROUP_BYTES_MAX: usize = 16 << 20;
 
