@@ -89,11 +89,6 @@ impl StatisticsCache {
         ScanEstimate { rows: (known.rows * known.share(predicates)).max(1.0), distinct: known.distinct.clone() }
     }
 
-    /// Makes the next refresh survey a table anew.
-    pub fn forget(&self, table: TableId) {
-        self.lock().remove(&table);
-    }
-
     /// Stores statistics. Evicts those of tables that do not exist, and the least recently used ones beyond the limit.
     pub(crate) fn keep(&self, table: TableId, known: TableStatistics, exists: impl Fn(TableId) -> bool) {
         let mut tables = self.lock();

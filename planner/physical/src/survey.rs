@@ -60,6 +60,17 @@ impl Surveyor {
         }
     }
 
+    /// Takes new statistics, and waits until they are complete.
+    pub async fn analyze(&self, tables: &[Arc<Table>]) {
+        for some in tables.chunks(TABLES_MAX) {
+            let restart = |table: &Arc<Table>| {
+                let mut entries = self.statistics.lock();
+                entries.entry(table.id).insert_entry(self.start(table, None, Instant::now())).get().refresh.clone()
+            };
+            join_all(some.iter().map(restart)).await;
+        }
+    }
+
     pub(crate) async fn refresh_one(&self, table: &Arc<Table>) {
         let (refresh, started) = {
             let (mut tables, now) = (self.statistics.lock(), Instant::now());

@@ -173,8 +173,7 @@ impl Session {
             let named = queries.iter().filter_map(|(name, _)| catalog.resolve(name));
             let mut tables = if queries.is_empty() { catalog.tables() } else { named.collect() };
             tables.retain(|table| catalog.check_table(table, Privileges::SELECT).is_ok());
-            tables.iter().for_each(|table| catalog.surveyor.statistics.forget(table.id));
-            cancellable(cancel, catalog.surveyor.refresh(&tables).map(Ok::<_, SqlError>)).await?;
+            cancellable(cancel, catalog.surveyor.analyze(&tables).map(Ok::<_, SqlError>)).await?;
         } else {
             let message = format!("{tag} has nothing to do: data nodes maintain their tables by themselves");
             self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);

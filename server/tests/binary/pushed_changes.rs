@@ -74,13 +74,14 @@ async fn changed_rows_do_not_leave_their_data_node() {
     let before = proxy.bytes();
     let plan = sql.rows("EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) UPDATE m SET v = v + 1").await;
     assert_eq!(plan[..2], ["Update on m (actual rows=10000 loops=1)", "  Changed On: data nodes"]);
-    assert_eq!(sql.fail("UPDATE m SET v = 9998 - time").await.0, "23514");
     let of_updates = proxy.bytes() - before;
     // The join would otherwise fetch a sample of the table first.
     sql.run("ANALYZE m").await;
     assert!(proxy.bytes() - before < 800_000, "a sample has at most 512 KiB");
     let before = proxy.bytes();
     sql.run("DELETE FROM m USING (VALUES (0), (1)) s (rest) WHERE time % 4 = rest").await;
+    // This comes last, since its write intents change the table's size until they are discarded.
+    assert_eq!(sql.fail("UPDATE m SET v = 9998 - time").await.0, "23514");
     let bytes = of_updates + proxy.bytes() - before;
     assert!(bytes < 50_000, "{bytes} bytes, and the hashes of the deleted rows alone have 80,000");
 
