@@ -16,7 +16,7 @@ use crate::cluster::coordinator::Piece;
 use crate::cluster::data::SendError;
 
 /// Memory of the rows from which a piece travels alone. Its call then costs little beside its rows.
-pub(super) const ALONE_BYTES: usize = 128 << 10;
+const ALONE_BYTES: usize = 1 << 20;
 /// Memory of a bundle's rows. The next bundle is encoded while the node works on this one.
 const BUNDLE_BYTES_MAX: usize = 2 << 20;
 /// Chunks of a bundle, which a shard appends without a pause.

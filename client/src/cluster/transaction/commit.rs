@@ -8,7 +8,7 @@ use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::{ChunkId, Refusal, Ts};
 
-use super::bundles::{ALONE_BYTES, BUNDLE_CHUNKS_MAX, EncodedWrite, encode_writes};
+use super::bundles::{BUNDLE_CHUNKS_MAX, EncodedWrite, encode_writes};
 use super::change::ChunkWrite;
 use super::ending::safer_than_holder;
 use super::{CommitError, Patience, StatementStamp, Transaction, decide_request, route};
@@ -16,6 +16,9 @@ use crate::cluster::coordinator::{Coordinator, Decide, End};
 use crate::cluster::data::is_dead;
 use crate::cluster::split::Parts;
 use crate::cluster::view::CatalogView;
+
+/// Size of the last rows up to which the holder's share waits for the other shards, to save a sync.
+const KEPT_BYTES_MAX: usize = 128 << 10;
 
 impl Transaction {
     /// Commits. `None`: there was nothing to commit.
@@ -78,7 +81,7 @@ impl Transaction {
             return self.send_in_one_phase(chunk, request).await;
         }
         // All shards work on a large batch at the same time.
-        if writes.len() > BUNDLE_CHUNKS_MAX || batch_bytes(batch) > ALONE_BYTES {
+        if writes.len() > BUNDLE_CHUNKS_MAX || batch_bytes(batch) > KEPT_BYTES_MAX {
             return self.start_pieces(writes, table.schema.version, stamp).await;
         }
         let encoded = encode_writes(self.stage_writes(writes, table.schema.version, stamp));

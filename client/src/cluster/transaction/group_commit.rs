@@ -21,7 +21,8 @@ use crate::cluster::split::Parts;
 /// Rounds of one queue that run at a time: one is being synced while the next one travels.
 const SLOTS: usize = 2;
 /// Longest wait of a round for a slot and for further members, so that commits that hang hold back no others.
-const SLOT_WAIT: Duration = Duration::from_millis(500);
+/// With a shorter one, groups would shrink just when an overloaded cluster needs them most.
+const SLOT_WAIT: Duration = Duration::from_secs(2);
 /// Size of an insert that may join a group, for each chunk that it writes. More rows cost more than their commit. So
 /// the more nodes a batch is spread over, the larger it may be.
 const MEMBER_BYTES_PER_CHUNK: usize = 256 << 10;
