@@ -124,6 +124,11 @@ async fn routines_and_triggers_keep_their_grammar_until_they_are_replaced() {
         assert_eq!(sql.fail(&format!("CALL run('{too_wide}')")).await.0, "42601");
     }
     assert_eq!(sql.rows("SELECT v FROM t ORDER BY id").await, ["10", "21", "3"]);
+    sql.run("CALL run('CREATE DEFINER = meridian SQL SECURITY INVOKER SECURE VIEW w WITH (a = 1) AS TABLE t')").await;
+    assert_eq!(
+        sql.one("SELECT reloptions FROM pg_class WHERE relname = 'w'").await,
+        "{security_invoker=true,security_barrier=true}"
+    );
     sql.run("ALTER FUNCTION escaped STABLE").await;
     sql.run(&format!("CREATE OR REPLACE FUNCTION unmatched() RETURNS int LANGUAGE sql AS '{join}'")).await;
     assert_eq!(sql.one("TABLE answers").await, "t|1|21|2|4");

@@ -8,7 +8,8 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use super::alter_table::{TableAction, TableChange};
 use super::compression_settings::{Definition, boolean, definitions, invalid};
 use super::create_table::{column_names, placed};
-use crate::ignored_clauses::ignore;
+use crate::grammar::is_legacy;
+use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::Name;
 use crate::statement::{CreateObject, NewObject, OptionChange, Statement};
 use crate::tokens::Cursor;
@@ -18,32 +19,76 @@ const INVOKER: &str = "security_invoker";
 const BARRIER: &str = "security_barrier";
 const CHECK_OPTION: &str = "check_option";
 
+struct ViewModifiers {
+    is_temporary: bool,
+    /// The options for SECURE and SQL SECURITY INVOKER in an old routine. Ignoring those would expose rows.
+    options: Vec<Definition>,
+}
+
 /// `CREATE [OR REPLACE] [TEMPORARY] VIEW name [(columns)] [WITH (options)] AS query [WITH CHECK OPTION]`; `None` for
 /// any other CREATE.
 pub(crate) fn create_view(start: &Cursor) -> Result<Option<Statement>, SqlError> {
     let cursor = &mut Cursor::new(start.text, start.rest());
     cursor.skip(1);
     let replaces = cursor.eat_words(&["or", "replace"]) || cursor.eat_words(&["or", "alter"]);
-    let has_algorithm = cursor.eat_word("algorithm") && cursor.eat(&Token::Eq) && cursor.identifier().is_ok();
-    let has_security = cursor.eat_words(&["sql", "security", "definer"]);
-    let has_scope = cursor.eat_word("local") || cursor.eat_word("global");
-    let is_temporary = cursor.eat_word("temp") || cursor.eat_word("temporary");
-    if (has_scope && !is_temporary) || !cursor.eat_word("view") {
-        return Ok(None);
-    }
-    ignore(&[(has_algorithm, "ALGORITHM"), (has_security, "SQL SECURITY DEFINER")]);
+    let Some(modifiers) = view_modifiers(cursor) else { return Ok(None) };
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let (schema, name) = cursor.qualified()?;
+    let if_not_exists = if_not_exists || cursor.eat_words(&["if", "not", "exists"]);
+    let copies_grants = cursor.eat_words(&["copy", "grants"]);
     let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
     let columns = column_names(&mut Cursor::new(cursor.text, list))?;
+    // A replaced view always keeps its grants.
+    ignore(&[(copies_grants || cursor.eat_words(&["copy", "grants"]), "COPY GRANTS")]);
     let mut written = if cursor.eat_word("with") { option_list(cursor)? } else { Vec::new() };
+    written.retain(|option| !is_legacy() || is_of_views(option));
+    written.extend(modifiers.options);
+    if cursor.eat_words(&["cluster", "by"]) {
+        cursor.expect(&Token::LParen)?;
+        cursor.up_to_close()?;
+        note_ignored("CLUSTER BY");
+    }
     cursor.expect_word("as")?;
     let (tokens, check_option) = split_check_option(cursor.rest());
     let query = parse_query(cursor.text, tokens)?;
     written.extend(check_option);
     let options = changed_options(&ViewOptions::default(), &assignments(written)?);
-    let (name, kind) = (placed(Name { schema, name }, is_temporary)?, NewObject::View { query, columns, options });
+    let (name, kind) =
+        (placed(Name { schema, name }, modifiers.is_temporary)?, NewObject::View { query, columns, options });
     Ok(Some(Statement::CreateObject(CreateObject { name, kind, replaces, if_not_exists }.into())))
+}
+
+/// Reads the words up to and with VIEW; `None` if the statement creates something else.
+fn view_modifiers(cursor: &mut Cursor) -> Option<ViewModifiers> {
+    let enabled = |name: &str| Definition { namespace: None, name: name.to_owned(), value: None };
+    let (mut options, mut is_temporary) = (Vec::new(), false);
+    let (mut has_scope, mut has_algorithm, mut has_security) = (false, false, false);
+    while !cursor.eat_word("view") {
+        if cursor.eat_word("temp") || cursor.eat_word("temporary") {
+            is_temporary = true;
+        } else if cursor.eat_word("local") || cursor.eat_word("global") {
+            has_scope = true;
+        } else if is_legacy() && cursor.eat_word("secure") {
+            options.push(enabled(BARRIER));
+        } else if is_legacy() && cursor.eat_words(&["sql", "security", "invoker"]) {
+            options.push(enabled(INVOKER));
+        } else if cursor.eat_words(&["sql", "security", "definer"]) {
+            has_security = true;
+        } else if cursor.eat_word("algorithm") {
+            cursor.expect(&Token::Eq).and_then(|()| cursor.identifier()).ok()?;
+            has_algorithm = true;
+        } else if is_legacy() && cursor.eat_word("definer") {
+            cursor.expect(&Token::Eq).and_then(|()| cursor.identifier()).ok()?;
+        } else if !(is_legacy() && ["transient", "volatile"].iter().any(|word| cursor.eat_word(word))) {
+            return None;
+        }
+    }
+    ignore(&[(has_algorithm, "ALGORITHM"), (has_security, "SQL SECURITY DEFINER")]);
+    (is_temporary || !has_scope || is_legacy()).then_some(ViewModifiers { is_temporary, options })
+}
+
+fn is_of_views(option: &Definition) -> bool {
+    [INVOKER, BARRIER, CHECK_OPTION].contains(&option.name.as_str())
 }
 
 /// An ALTER TABLE that sets or resets an option of views; `None` for any other.
@@ -53,7 +98,6 @@ pub(crate) fn alter_as_table(start: &Cursor) -> Result<Option<Statement>, SqlErr
     let if_exists = cursor.eat_words(&["if", "exists"]);
     cursor.eat_word("only");
     let (schema, name) = cursor.qualified()?;
-    let is_of_views = |option: &Definition| [INVOKER, BARRIER, CHECK_OPTION].contains(&option.name.as_str());
     if !changes_options(cursor)
         || !option_list(&mut Cursor::new(cursor.text, &cursor.rest()[1..]))?.iter().any(is_of_views)
     {
