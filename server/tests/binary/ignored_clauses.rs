@@ -57,7 +57,7 @@ const STATEMENTS: &[(&str, &[&str])] = &[
     ("ALTER DATABASE meridian SET TABLESPACE fast", &["TABLESPACE"]),
     ("CREATE ROLE r BYPASSRLS SYSID 1", &["REPLICATION or BYPASSRLS", "SYSID"]),
     ("ALTER ROLE r NOREPLICATION", &[]),
-    ("REVOKE ALL ON t FROM r CASCADE", &["CASCADE"]),
+    ("REVOKE ALL ON t FROM r CASCADE", &[]),
     ("CREATE SEQUENCE s CACHE 1 RESTART 5", &["RESTART of a new sequence"]),
     ("ALTER SEQUENCE s CACHE 20", &["CACHE"]),
     ("CREATE TABLE d (id int) WITH NO DATA", &["WITH NO DATA without a query"]),

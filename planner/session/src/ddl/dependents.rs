@@ -8,12 +8,12 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::relation_names::{map_relations, relations_in};
-use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_OBJECT_DEFINITION, SUCCESSFUL_COMPLETION};
 use meridian_proto::table_lock::LockMode;
+use meridian_proto::{RoleId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
@@ -84,14 +84,14 @@ impl DdlExecutor<'_> {
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        for view in &views {
+        for view in self.unlisted(&views) {
             let shown = match view.materialized().and_then(|of| self.session.current_catalog().table(of.table)) {
                 Some(table) => format!("materialized view {}", table.name),
                 None => format!("view {}", view.name),
             };
             self.cascade_to(cascade, of, &shown)?;
         }
-        self.remove_objects(&views, true, cancel).await
+        self.remove_objects(&views, cascade, cancel).await
     }
 
     pub(crate) fn remove_objects<'a>(
@@ -156,6 +156,36 @@ impl DdlExecutor<'_> {
         let (tables, objects) = members(&self.session.catalog_now(cancel).await?, namespace);
         self.remove_tables(&tables, true, cancel).await?;
         self.remove_objects(&objects, true, cancel).await
+    }
+
+    /// Drops the tables and objects of some roles.
+    pub(super) async fn remove_owned(
+        &mut self,
+        roles: &[RoleId],
+        cascade: bool,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let is_owned = |oid: u32| roles.contains(&catalog.view.access(oid).owner);
+        // A part of a table or of a continuous aggregate goes with the whole.
+        let is_part = |object: &Object| {
+            matches!(object.kind, ObjectKind::Trigger(_))
+                || object.materialized().is_some()
+                || sequence_owner(object).is_some()
+        };
+        let (mut tables, mut objects) = (catalog.tables(), catalog.objects());
+        tables.retain(|table| is_owned(table.id.0) && catalog.aggregate_in(table.id).is_none());
+        objects.retain(|object| is_owned(object.oid) && !is_part(object));
+        objects.sort_by_key(|object| object.kind == ObjectKind::Schema);
+        self.dropped_oids.extend(objects.iter().map(|object| object.oid));
+        self.remove_tables(&tables, cascade, cancel).await?;
+        self.remove_objects(&objects, cascade, cancel).await
+    }
+
+    /// The dependents that need CASCADE, since the statement does not drop them anyway.
+    pub(super) fn unlisted<'o>(&self, dependents: &'o [Arc<Object>]) -> Vec<&'o Arc<Object>> {
+        let oid = |object: &Object| object.materialized().map_or(object.oid, |stored| stored.table.0);
+        dependents.iter().filter(|object| !self.dropped_oids.contains(&oid(object))).collect()
     }
 
     /// Drops the columns of a type.

@@ -165,8 +165,10 @@ impl DdlExecutor<'_> {
         domains.retain(
             |of| matches!(&of.kind, ObjectKind::Domain(domain) if domain.value.user_type() == Some(object.oid)),
         );
-        domains.iter().try_for_each(|domain| self.cascade_to(cascade, what, &format!("type {}", domain.name)))?;
-        self.remove_objects(&domains, true, cancel).await?;
+        self.unlisted(&domains)
+            .iter()
+            .try_for_each(|domain| self.cascade_to(cascade, what, &format!("type {}", domain.name)))?;
+        self.remove_objects(&domains, cascade, cancel).await?;
         self.remove_views(views_casting(object, &catalog), what, cascade, cancel).await?;
         let casts = |text: &str| casts_to(text, object, &catalog);
         self.detach_code(&|_, expression| casts(&expression.text), what, cascade).await?;

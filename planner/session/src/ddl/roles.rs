@@ -143,18 +143,16 @@ impl DdlExecutor<'_> {
                 commands.extend(catalog.reassign_jobs(&from, to)?);
                 self.propose_or_keep(commands, &catalog, cancel).await?;
             }
-            RoleStatement::DropOwned { roles } => {
+            RoleStatement::DropOwned { roles, cascade } => {
                 let roles = self.roles_of(roles, &catalog)?;
-                let mut commands = drop_owned(&roles, &catalog)?;
+                let mut commands = release_grants_and_jobs(&roles, &catalog)?;
                 if let Some(release) = catalog.release_backup_policy(&roles) {
                     let message = "the cluster's backup policy stays, and passes to the bootstrap superuser";
                     self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message.to_owned());
                     commands.push(release);
                 }
-                let mut tables = catalog.tables();
-                tables.retain(|table| roles.contains(&catalog.view.access(table.id.0).owner));
-                self.session.lock_for_drop(&tables, cancel).await?;
                 self.propose_or_keep(commands, &catalog, cancel).await?;
+                Box::pin(self.remove_owned(&roles, *cascade, &catalog, cancel)).await?;
             }
         }
         Ok(done(statement.tag()))
@@ -350,6 +348,9 @@ impl DdlExecutor<'_> {
             let wanted = self.grantable(&object, asked, change.is_grant, catalog)?;
             if wanted.is_empty() {
                 continue;
+            }
+            if change.cascade {
+                check_not_passed_on(&object, wanted, &grantees, catalog)?;
             }
             for grantee in &grantees {
                 let grantable = if change.option { wanted } else { Privileges::NONE };
@@ -679,30 +680,32 @@ fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
     all
 }
 
-/// DROP OWNED: objects of the roles go, and their privileges on others.
-fn drop_owned(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<Command>, SqlError> {
+/// Rejects a CASCADE that may have to reach further grants. The catalog does not record who has made a grant.
+fn check_not_passed_on(
+    object: &Object,
+    revoked: Privileges,
+    roles: &[RoleId],
+    catalog: &StatementCatalog,
+) -> Result<(), SqlError> {
+    let access = catalog.view.access(object.oid);
+    let (own, others): (Vec<&Grant>, Vec<&Grant>) =
+        access.grants.iter().partition(|grant| roles.contains(&grant.grantee));
+    let options = own.iter().fold(Privileges::NONE, |all, grant| all.with(grant.grantable));
+    if others.iter().all(|grant| grant.privileges.0 & options.0 & revoked.0 == 0) {
+        return Ok(());
+    }
+    let message = format!("REVOKE ... CASCADE cannot tell which privileges on \"{}\" were passed on", object.shown);
+    Err(SqlError::unsupported(message).with_hint("Name each role that is to lose the privileges, and omit CASCADE."))
+}
+
+/// The part of DROP OWNED that drops no object.
+fn release_grants_and_jobs(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<Command>, SqlError> {
     if roles.iter().any(|role| !catalog.actor.is_member(*role)) {
         return Err(refused("drop objects"));
     }
-    let (mut commands, mut last) = (Vec::new(), Vec::new());
-
+    let mut commands = Vec::new();
     for object in all_objects(catalog).into_iter().chain(all_databases(catalog)) {
         let access = catalog.view.access(object.oid);
-        if object.oid != PUBLIC_SCHEMA_OID && object.class != ObjectClass::Database && roles.contains(&access.owner) {
-            let table = catalog.view.table(TableId(object.oid)).and_then(|stored| catalog.overlay.table(stored));
-            match (table, object.class) {
-                (Some(table), _) => commands.push(Command::DropTable {
-                    namespace: table.namespace.clone(),
-                    name: table.name.clone(),
-                    if_exists: true,
-                }),
-                // A schema goes after what is in it, and a table takes its sequences with it.
-                (None, ObjectClass::Schema) => last.push(Command::DropObject { oid: object.oid }),
-                (None, ObjectClass::Sequence) if is_column_sequence(catalog, object.oid) => {}
-                (None, _) => commands.push(Command::DropObject { oid: object.oid }),
-            }
-            continue;
-        }
         for grant in access.grants.iter().filter(|grant| roles.contains(&grant.grantee)) {
             let grant = Grant { privileges: object.class.all(), ..*grant };
             let change = AccessChange::Revoke { grant, options_only: false };
@@ -712,13 +715,5 @@ fn drop_owned(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<Comman
     let jobs =
         catalog.view.jobs().filter(|job| job.action.as_ref().is_some_and(|action| roles.contains(&action.owner)));
     commands.extend(jobs.filter(|job| !job.is_backup_policy()).map(|job| Command::DropJob { id: job.id }));
-    commands.append(&mut last);
     Ok(commands)
-}
-
-fn is_column_sequence(catalog: &StatementCatalog, oid: u32) -> bool {
-    let mut objects = catalog.overlay.objects_of(&catalog.view);
-    objects.any(|object| {
-        object.oid == oid && matches!(&object.kind, ObjectKind::Sequence(sequence) if sequence.owner.is_some())
-    })
 }

@@ -125,10 +125,10 @@ impl DdlExecutor<'_> {
         routines.retain(|object| {
             definition_of(object).is_ok_and(|routine| routine.type_names().any(|of| of.trim_end_matches("[]") == path))
         });
-        routines
+        self.unlisted(&routines)
             .iter()
             .try_for_each(|routine| self.cascade_to(cascade, what, &format!("function {}", routine.name)))?;
-        self.remove_objects(&routines, true, cancel).await
+        self.remove_objects(&routines, cascade, cancel).await
     }
 
     /// The triggers that name a column, each as it would be if the column were called `to`.

@@ -5,6 +5,7 @@ use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::sqlstate::{INVALID_GRANT_OPERATION, SYNTAX_ERROR};
 use sqlparser::tokenizer::Token;
 
+use crate::grammar::is_legacy;
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::Name;
 use crate::parse::{parameter_name, set};
@@ -50,6 +51,7 @@ pub enum RoleStatement {
     },
     DropOwned {
         roles: Vec<RoleSpec>,
+        cascade: bool,
     },
 }
 
@@ -115,6 +117,7 @@ pub struct PrivilegeChange {
     pub is_grant: bool,
     /// WITH GRANT OPTION, GRANT OPTION FOR
     pub option: bool,
+    pub cascade: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -329,9 +332,9 @@ pub(crate) fn drop_owned(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     cursor.expect_word("by")?;
     let roles = list(cursor, role)?;
-    ignore(&[(!cursor.eat_word("restrict") && cursor.eat_word("cascade"), "CASCADE")]);
+    let cascade = !cursor.eat_word("restrict") && cursor.eat_word("cascade");
     cursor.expect_end()?;
-    Ok(statement(RoleStatement::DropOwned { roles }))
+    Ok(statement(RoleStatement::DropOwned { roles, cascade }))
 }
 
 pub(crate) fn reassign_owned(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -361,17 +364,18 @@ pub(crate) fn grant(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect_word(if is_grant { "to" } else { "from" })?;
     let members = list(cursor, role)?;
     let admin = admin || cursor.eat_words(&["with", "admin", "option"]);
-    end_of_grant(cursor)?;
+    ignore(&[(end_of_grant(cursor)?, "CASCADE")]);
     Ok(statement(RoleStatement::Members(MemberChange { groups, members, is_grant, admin })))
 }
 
-fn end_of_grant(cursor: &mut Cursor) -> Result<(), SqlError> {
+/// Returns whether the statement ends with CASCADE.
+fn end_of_grant(cursor: &mut Cursor) -> Result<bool, SqlError> {
     if cursor.eat_words(&["granted", "by"]) {
         note_ignored("GRANTED BY");
         role(cursor)?;
     }
-    ignore(&[(!cursor.eat_word("restrict") && cursor.eat_word("cascade"), "CASCADE")]);
-    cursor.expect_end()
+    let cascade = !cursor.eat_word("restrict") && cursor.eat_word("cascade");
+    cursor.expect_end().map(|()| cascade)
 }
 
 fn defaults(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -407,9 +411,11 @@ fn privileges(cursor: &mut Cursor, is_grant: bool, of_default: bool) -> Result<P
     cursor.expect_word(if is_grant { "to" } else { "from" })?;
     let roles = list(cursor, role)?;
     option |= is_grant && cursor.eat_words(&["with", "grant", "option"]);
-    end_of_grant(cursor)?;
+    let has_cascade = end_of_grant(cursor)?;
+    let cascade = has_cascade && !is_grant && !of_default && !is_legacy();
+    ignore(&[(has_cascade && !cascade, "CASCADE")]);
     check_kind(privileges, &targets)?;
-    Ok(PrivilegeChange { privileges, targets, roles, is_grant, option })
+    Ok(PrivilegeChange { privileges, targets, roles, is_grant, option, cascade })
 }
 
 fn privilege(cursor: &mut Cursor) -> Result<Privileges, SqlError> {
