@@ -145,7 +145,8 @@ impl DdlExecutor<'_> {
         }
         let after = self.session.describing_catalog(false).await?;
         for stored in before.tables() {
-            if self.check_expressions(&stored, &after).is_err() && self.check_expressions(&stored, before).is_ok() {
+            let Some(followed) = after.table(stored.id) else { continue };
+            if self.check_expressions(&followed, &after).is_err() && self.check_expressions(&stored, before).is_ok() {
                 return Err(named_by(&object.name, &format!("table {}", stored.name)));
             }
         }

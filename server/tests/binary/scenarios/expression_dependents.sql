@@ -50,3 +50,11 @@ INSERT INTO u VALUES (0);
 
 -- Whole rows as operands.
 SELECT x.* = y.*, x.* < y.* FROM u x, u y ORDER BY 1, 2;
+
+-- The check of a table follows a field of its column.
+CREATE TYPE span AS (low int, high int);
+CREATE TABLE spans (x span CHECK ((x).low < (x).high));
+ALTER TYPE span RENAME ATTRIBUTE low TO bottom;
+INSERT INTO spans VALUES ((1, 2));
+INSERT INTO spans VALUES ((2, 1));
+--> error 23514
