@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::deeper;
 use crate::output::{ColumnUse, OutputQuery, references};
 use crate::registry::{Implementation, Volatility};
-use crate::rewrite::operands;
+use crate::rewrite::{operands, rewrite_query};
 use crate::tree::{Expr, Node, Query};
 use crate::types::Type;
 
@@ -78,7 +78,10 @@ impl OutputQuery {
         if !late_terms.is_empty() {
             (early.condition, late.condition) = (conjunction(early_terms), conjunction(late_terms));
         }
-        late.condition.iter_mut().chain(&mut late.targets).for_each(|value| take_inputs(value, keys, &mut inputs));
+        late.condition
+            .iter_mut()
+            .chain(&mut late.targets)
+            .for_each(|value| take_inputs(value, query, false, &mut inputs));
         values.inputs = Some(references(0, inputs.len()).collect());
         for position in &positions {
             early.targets[*position] = constant.clone();
@@ -120,13 +123,47 @@ fn conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
 }
 
 /// Replaces the parts of a value that only its own query can compute by columns of an input.
-fn take_inputs(value: &mut Expr, keys: &[Expr], inputs: &mut Vec<Expr>) {
+fn take_inputs(value: &mut Expr, query: &Query, is_in_branch: bool, inputs: &mut Vec<Expr>) {
     use Node::{Aggregate, Column, Grouping, Set, Subquery, Window};
-    let is_input = matches!(value.node, Column(_) | Subquery(..) | Aggregate { .. } | Grouping(_) | Window(_) | Set(_));
-    if is_input || keys.contains(value) {
-        let column = Expr::column(0, inputs.len(), &value.field(""));
-        inputs.push(std::mem::replace(value, column));
-    } else {
-        deeper(|| operands(&mut value.node).into_iter().for_each(|operand| take_inputs(operand, keys, inputs)));
+    let is_late = is_late_subquery(value, query, is_in_branch);
+    let is_key = query.groups.as_ref().is_some_and(|groups| groups.keys.contains(value));
+    match &mut value.node {
+        Subquery(_, inner) if is_late => rewrite_query(Arc::make_mut(inner), 1, &mut |part, depth| {
+            if part.level() == Some(depth) {
+                take_input(part, depth, inputs);
+            }
+        }),
+        Column(_) | Subquery(..) | Aggregate { .. } | Grouping(_) | Window(_) | Set(_) => {
+            return take_input(value, 0, inputs);
+        }
+        _ if is_key => return take_input(value, 0, inputs),
+        _ => {}
     }
+    let is_in_branch = match value.node {
+        Node::Case(_) | Node::Choice(..) | Node::And(_) | Node::Or(_) => true,
+        // All fields of a subquery's row must come from one run.
+        Node::Field(..) => false,
+        _ => is_in_branch,
+    };
+    deeper(|| {
+        operands(&mut value.node).into_iter().for_each(|operand| take_inputs(operand, query, is_in_branch, inputs))
+    });
+}
+
+/// Whether a subquery must wait for its branch or its operand, and gives the same rows outside of `query`.
+fn is_late_subquery(value: &Expr, query: &Query, is_in_branch: bool) -> bool {
+    matches!(&value.node, Node::Subquery(_, inner) if inner.volatility < Volatility::Volatile)
+        && (is_in_branch || value.volatility() == Volatility::Effects)
+        && query.ctes.is_empty()
+        && query.groups.is_none()
+}
+
+/// `depth` is the number of subqueries around the part.
+fn take_input(part: &mut Expr, depth: usize, inputs: &mut Vec<Expr>) {
+    let column = Expr::column(0, inputs.len(), &part.field(""));
+    let mut input = std::mem::replace(part, column);
+    if let (Node::Column(reader), Node::Column(source)) = (&mut part.node, &mut input.node) {
+        (reader.up, source.up) = (depth, source.up - depth);
+    }
+    inputs.push(input);
 }

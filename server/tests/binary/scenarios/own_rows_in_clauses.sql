@@ -77,3 +77,12 @@ SELECT *, current_user::text FROM log ORDER BY 1, 2;
 RESET ROLE;
 DROP TABLE children;
 DROP ROLE action_owner, action_caller;
+
+-- A subquery waits for its branch and its operand, and keeps the statement's snapshot.
+CREATE TABLE shares (v int);
+INSERT INTO shares VALUES (0), (5), (5), (5);
+CREATE FUNCTION share_count() RETURNS bigint LANGUAGE plpgsql AS $$BEGIN RETURN (SELECT count(*) FROM shares); END$$;
+CREATE FUNCTION share_sum() RETURNS bigint STABLE LANGUAGE plpgsql AS $$BEGIN RETURN (SELECT sum(v) FROM shares); END$$;
+UPDATE shares SET v = CASE WHEN v <> 0 THEN (SELECT sum(o.v) / shares.v + share_sum() FROM shares o) + share_count() END;
+DELETE FROM shares WHERE v > 0 AND share_count() IN (SELECT count(*) FROM shares);
+SELECT v FROM shares;
