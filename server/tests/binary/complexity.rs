@@ -86,6 +86,7 @@ async fn many_and_deep_subqueries_give_postgresqls_rows() {
         (7, "SELECT id FROM t t0 WHERE {NOT EXISTS (SELECT FROM t t# WHERE t#.id>t@.id AND }true{)}", "3"),
         (6, "SELECT {(}dev{ NOT BETWEEN SYMMETRIC time AND 0.5)::int} FROM m", "- 0 0 1 1"),
         (40, "SELECT x FROM t, LATERAL {(SELECT x+1 x FROM }(SELECT id+dev x FROM d) q{) q}", "42 43 44 50 51 52"),
+        (70, "SELECT q FROM {(SELECT * FROM }(SELECT v, 100/v q FROM t) x{) x} WHERE v<>0", "10 5"),
         (20, "SELECT {coalesce((SELECT }id{ FROM t WHERE v = 0), #)}", "3"),
     ] {
         let mut rows = sql.rows(&grown(template, size)).await;

@@ -87,6 +87,8 @@ impl Lowering<'_> {
         let levels = if self.relations > DERIVED_LEVELS_MAX { derived_levels(&plan) } else { 0 };
         match levels {
             ..DERIVED_LEVELS_MAX => Ok(plan),
+            // A cut computes its columns also for the rows that outer conditions exclude.
+            _ if self.is_lazy && levels < UNCUT_LEVELS_MAX => Ok(plan),
             _ if self.stands_alone(&plan)? => self.buffered(plan, Self::subplan_table),
             // A chain of CTEs is as deep, but is no nest.
             _ if levels > UNCUT_LEVELS_MAX && self.frames.len() > UNCUT_LEVELS_MAX => Err(too_deep()),
