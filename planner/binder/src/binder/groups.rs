@@ -144,8 +144,8 @@ impl Binder<'_> {
         if *has_varying_row && query.groups.as_ref().is_some_and(|groups| groups.sets.len() > 1) {
             return Err(SqlError::unsupported("a hypothetical row of columns is not supported with grouping sets"));
         }
-        let is_grouping = |part: &Expr, depth| depth == 0 && matches!(part.node, Node::Grouping(_));
-        let has_grouping = || query.targets.iter().any(|target| target.any(&mut { is_grouping }));
+        let is_grouping = |part: &Expr| matches!(part.node, Node::Grouping(_));
+        let has_grouping = || query.targets.iter().flat_map(Expr::own_parts).any(is_grouping);
         if query.groups.is_none() && query.aggregates.is_empty() && query.having.is_none() && !has_grouping() {
             return Ok(());
         }

@@ -9,6 +9,7 @@ use datafusion::logical_expr::expr::{AggregateFunction, NullTreatment, WindowFun
 use datafusion::logical_expr::{
     Expr, LogicalPlan, Operator, ReversedUDAF, SortExpr, WindowFrame, WindowFunctionDefinition, lit,
 };
+use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_hyperfunctions::over_moving_frame;
 use meridian_planner_base::error::SqlError;
@@ -496,12 +497,14 @@ impl Lowering<'_> {
         };
         // Only their names tell a timestamp from a timestamptz with the same digits.
         let is_same = |item: &Expr| *item == value.expr && item.qualified_name() == value.expr.qualified_name();
-        if items.iter().any(is_same) && !value.expr.is_volatile() {
+        // A new name spares each call of a long list the comparison with all others.
+        let is_taken = self.columns.contains_key(&column);
+        if is_taken && items.iter().any(is_same) && !value.expr.is_volatile() {
             return Value::new(Expr::Column(column), value.data_type);
         }
-        let is_free = !self.columns.contains_key(&column)
-            && !items.contains(&value.expr)
-            && !matches!(value.expr, Expr::Cast(_) | Expr::TryCast(_));
+        let is_time = |part: &Expr| Ok(part.as_literal().is_some_and(|constant| constant.data_type().is_temporal()));
+        let has_twin = value.expr.exists(is_time).unwrap_or(true) && items.contains(&value.expr);
+        let is_free = !is_taken && !has_twin && !matches!(value.expr, Expr::Cast(_) | Expr::TryCast(_));
         let (item, column) = match is_free || matches!(value.expr, Expr::Column(_)) {
             true => (value.expr, self.column(column, value.data_type)),
             false => self.named(label, value),

@@ -11,6 +11,9 @@ use datafusion::physical_plan::joins::NestedLoopJoinExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use meridian_fragment::TreeWalk;
 
+/// Most terms of a join condition whose parts become columns. DataFusion compares each such column with all others.
+const SPLIT_TERMS_MAX: usize = 256;
+
 /// Whether a rule has moved a computation below a filter.
 pub(crate) fn computes_earlier(before: &Arc<dyn ExecutionPlan>, after: &Arc<dyn ExecutionPlan>) -> bool {
     !Arc::ptr_eq(before, after) && filters_above_computations(after, 0) > filters_above_computations(before, 0)
@@ -38,11 +41,17 @@ fn sort_keys_of_joins(plan: &Arc<dyn ExecutionPlan>) -> usize {
     own + meridian_planner_binder::deeper(|| inputs.into_iter().map(sort_keys_of_joins).sum::<usize>())
 }
 
-/// Whether the condition of a nested loop has a CASE. DataFusion would compute the parts of its branches that read one
-/// side in advance, for all rows of that side.
-pub(crate) fn has_guarded_join(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
+/// Whether the condition of a nested loop is long or has a CASE. DataFusion would compute the parts that read one side
+/// in advance, for all rows of that side, also those of a branch.
+pub(crate) fn has_indivisible_join(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
     plan.exists(|node| match node.downcast_ref::<NestedLoopJoinExec>().and_then(NestedLoopJoinExec::filter) {
-        Some(filter) => filter.expression().exists(|part| Ok(part.is::<CaseExpr>())),
+        Some(filter) => {
+            let mut terms = 0;
+            filter.expression().exists(|part| {
+                terms += 1;
+                Ok(terms > SPLIT_TERMS_MAX || part.is::<CaseExpr>())
+            })
+        }
         None => Ok(false),
     })
 }

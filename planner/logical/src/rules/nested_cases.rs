@@ -7,8 +7,10 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecu
 use datafusion::common::{Column, DFSchema, Result};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Case, Expr, ExprSchemable, LogicalPlan, ScalarUDF};
+use datafusion::physical_expr::create_physical_expr;
 use meridian_fragment::{PlanWalk, TreeWalk, is_known_scalar};
 use meridian_planner_base::supervision::checkpoint;
 use meridian_planner_binder::deeper;
@@ -25,6 +27,9 @@ const COPIES_MAX: usize = 256;
 /// Most levels of CASEs within the conditions or calls of other CASEs. DataFusion visits each such level twice to find
 /// the type and the nullability of the one around it.
 const TYPED_LEVELS_MAX: u32 = 7;
+
+/// Most inputs of a closure whose types DataFusion checks again. It searches all inputs for each column at each level.
+const COERCED_INPUTS_MAX: usize = 64;
 
 /// The cost of the outermost CASE on the costliest path into an expression.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,7 +76,11 @@ pub(crate) fn compile_closure(
 ) -> Result<ScalarUDF> {
     let schema = DFSchema::try_from(input_schema(inputs))?;
     let body = split_cases(blocking(body)?, &schema, state)?;
-    let compiled = state.create_physical_expr(body.clone(), &schema)?;
+    let compiled = if inputs.len() > COERCED_INPUTS_MAX {
+        create_physical_expr(&body, &schema, state.execution_props(), &PhysicalPlanningContext::default())?
+    } else {
+        state.create_physical_expr(body.clone(), &schema)?
+    };
     let is_fleeting = |part: &Expr| matches!(part, Expr::ScalarFunction(call) if !is_known_scalar(&call.func) && !is_lasting(&call.func));
     // A plan parameter would reach the body as a column, where a kernel may need a constant.
     let has_parameters = inputs.iter().any(|(input, _)| matches!(input, Expr::Placeholder(_)));

@@ -16,6 +16,7 @@ use datafusion::physical_optimizer::filter_pushdown::FilterPushdown;
 use datafusion::physical_optimizer::join_selection::JoinSelection;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_optimizer::projection_pushdown::ProjectionPushdown;
+use datafusion::physical_optimizer::topk_aggregation::TopKAggregation;
 use datafusion::physical_optimizer::{PhysicalOptimizerContext, PhysicalOptimizerRule};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::projection::remove_unnecessary_projections;
@@ -27,13 +28,17 @@ use super::bare_columns::BareColumns;
 use super::decorrelate::IdleLaterals;
 use super::dependencies::guard_of;
 use super::group_conditions::FilterPushDown;
-use super::late_projections::{computes_earlier, has_guarded_join, hides_join_order};
+use super::late_projections::{computes_earlier, has_indivisible_join, hides_join_order};
 use super::long_chains::SimplifyBalanced;
 use super::long_lists::ShowLists;
 use super::null_keys::StrictKeys;
 use super::row_by_row::UnbufferedFilters;
 use super::twin_timestamps::UnlessTwins;
 use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
+
+/// Largest limit for which an aggregate keeps only its best groups. DataFusion allocates ten entries for each of them
+/// in advance, outside of the memory pool.
+const TOP_GROUPS_MAX: usize = 10_000;
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -129,10 +134,13 @@ impl Checked<PhysicalRule> {
     fn run(&self, plan: Plan, optimize: impl FnOnce(Plan) -> Result<Plan>) -> Result<Plan> {
         interruptible(|| Ok(())).map_err(external)?;
         let rule: &dyn std::any::Any = self.0.as_ref();
-        if rule.is::<FilterPushdown>() && multiplies_conditions(plan.as_ref()) {
+        let has_large_limit = |node: &Plan| Ok(node.fetch().is_some_and(|rows| rows > TOP_GROUPS_MAX));
+        if rule.is::<FilterPushdown>() && multiplies_conditions(plan.as_ref())
+            || rule.is::<TopKAggregation>() && plan.exists(has_large_limit)?
+        {
             return Ok(plan);
         }
-        let optimized = if rule.is::<ProjectionPushdown>() && has_guarded_join(&plan)? {
+        let optimized = if rule.is::<ProjectionPushdown>() && has_indivisible_join(&plan)? {
             Arc::clone(&plan).transform_down(remove_unnecessary_projections)?.data
         } else {
             optimize(Arc::clone(&plan))?

@@ -53,3 +53,9 @@ SELECT ARRAY((SELECT id FROM m ORDER BY time DESC LIMIT 3) UNION ALL SELECT -1);
 
 DELETE FROM m WHERE id NOT IN (SELECT id FROM newest n WHERE n.dev = m.dev LIMIT 2);
 SELECT count(*), min(id) FROM m;
+
+-- Sorted groups below a limit that no input reaches.
+CREATE TABLE repeats AS SELECT g % 3 AS id FROM generate_series(1, 6) g;
+SELECT array_agg(id) FROM (SELECT DISTINCT id FROM repeats ORDER BY id DESC) x;
+WITH x AS MATERIALIZED (SELECT DISTINCT id FROM repeats ORDER BY id DESC) SELECT * FROM x;
+SELECT DISTINCT id FROM repeats ORDER BY id DESC LIMIT 2147483647;
