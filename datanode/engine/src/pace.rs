@@ -12,7 +12,7 @@ pub mod probe;
 pub mod event_loop;
 
 use std::cell::{Cell, RefCell};
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -32,7 +32,7 @@ const SLICE_BESIDE_WRITES: Duration = Duration::from_micros(100);
 const RESTS: u32 = 2;
 /// Longest pause between two writes that still counts as continuous writing.
 const LULL: Duration = Duration::from_millis(10);
-/// Shortest sleep that yields to the executor: a shorter timer has expired when it is first polled.
+/// A sleep that has ended by the executor's next poll.
 const TURN: Duration = Duration::from_micros(1);
 
 thread_local! {
@@ -100,9 +100,24 @@ async fn breathe_for(rest: impl FnOnce(Duration) -> Duration) {
     std::thread::yield_now();
     // A timer instead of a plain yield: after a yield the executor would run the next ready task without a poll of its
     // rings. All long work of this thread pauses here until that poll, since a new slice begins only after the sleep.
-    executor::sleep(rest(slice)).await;
+    sleep_past_poll(rest(slice)).await;
     if SLICE_START.get() == Some(start) {
         begin();
+    }
+}
+
+/// Sleeps, and surely yields. On a slow or busy machine, a short timer has expired before it is first polled.
+async fn sleep_past_poll(mut wait: Duration) {
+    let mut has_yielded = false;
+    while !has_yielded {
+        let mut timer = pin!(executor::sleep(wait));
+        poll_fn(|context| {
+            let state = timer.as_mut().poll(context);
+            has_yielded |= state.is_pending();
+            state
+        })
+        .await;
+        wait = 2 * wait.max(TURN);
     }
 }
 
@@ -188,6 +203,11 @@ mod tests {
                 task.await;
             }
         });
+    }
+
+    #[test]
+    fn a_pause_yields_although_its_timer_has_expired() {
+        testing::run(async { assert!(futures::FutureExt::now_or_never(sleep_past_poll(Duration::ZERO)).is_none()) });
     }
 
     #[test]
