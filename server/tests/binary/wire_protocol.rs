@@ -7,10 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Node};
-
-/// Longest wait for an answer. Far above any real one, so that a test fails rather than hangs.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+use crate::common::{Cluster, Node, PATIENCE};
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 const GSS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 48];
@@ -63,7 +60,7 @@ struct Client {
 impl Client {
     fn bare(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).expect("the server accepts");
-        stream.set_read_timeout(Some(ANSWER_MAX)).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream.set_nodelay(true).unwrap();
         Self { stream, pid: 0, secret: Vec::new() }
     }
@@ -99,7 +96,7 @@ impl Client {
     fn try_read(&mut self) -> Option<Message> {
         let mut head = [0; 5];
         if let Err(error) = self.stream.read_exact(&mut head) {
-            assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "no answer within {ANSWER_MAX:?}");
+            assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "no answer within {PATIENCE:?}");
             return None;
         }
         let length = u32::from_be_bytes(head[1..].try_into().unwrap()) as usize;
@@ -496,7 +493,7 @@ fn long_messages_wait_for_one_another() {
     sender.join().unwrap().unwrap();
     // One that stalls gives way, and its client may go on.
     first.send(beginning);
-    let deadline = Instant::now() + ANSWER_MAX;
+    let deadline = Instant::now() + PATIENCE;
     // A message that is first to take the memory waits for nobody: the next one may.
     while !first.has_answer() {
         assert!(Instant::now() < deadline, "a message that stalls does not give way");
@@ -777,7 +774,7 @@ fn a_cancel_request_stops_the_statement(client: &mut Client, address: SocketAddr
     client.stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     let mut byte = [0];
     assert!(client.stream.read(&mut byte).is_err(), "a wrong key stops nothing");
-    client.stream.set_read_timeout(Some(ANSWER_MAX)).unwrap();
+    client.stream.set_read_timeout(Some(PATIENCE)).unwrap();
     send_cancel(address, client.pid, &client.secret);
     let failed = failures(&client.until_ready());
     assert_eq!(failed, [("57014".to_owned(), "canceling statement due to user request".to_owned())]);
@@ -796,7 +793,7 @@ fn a_cancel_request_reaches_its_statement_through_any_access_node() {
         send_cancel(address_of(&cluster.access[through]), client.pid, &[0; 4]);
         client.stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
         assert!(client.stream.read(&mut [0]).is_err(), "a wrong secret stops nothing");
-        client.stream.set_read_timeout(Some(ANSWER_MAX)).unwrap();
+        client.stream.set_read_timeout(Some(PATIENCE)).unwrap();
         send_cancel(address_of(&cluster.access[through]), client.pid, &client.secret);
         let failed = failures(&client.until_ready());
         assert_eq!(failed, [("57014".to_owned(), "canceling statement due to user request".to_owned())]);
