@@ -1,5 +1,6 @@
 //! Searches for keys that come with a request for locks, and return the conflicting rows (R46).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::compute::concat_batches;
@@ -35,6 +36,10 @@ impl Inner {
             return Err(Refusal::SchemaVersion { asked, current });
         }
         self.roles.check_snapshot(Ts(search.snapshot.unwrap_or(0))).await?;
+        if search.time_min.is_some_and(|time| self.locks.is_above_time_ceiling(local.chunk.id, local.chunk.epoch, time))
+        {
+            return Ok(wire::KeyMatches { is_conclusive: true, rows: vec![Bytes::new(); search.keys.len()] });
+        }
         let own = Some((transaction, CommandId(search.command)));
         let view = View { snapshot: Ts(search.snapshot.unwrap_or(u64::MAX)), own, ..View::default() };
         let each = search
@@ -90,7 +95,13 @@ impl Inner {
     }
 
     async fn find_keys(&self, local: &LocalChunk, search: KeySearch) -> Result<KeyMatches, Refusal> {
-        let find = move |shard: Shard| async move { shard.find_keys(&search).await };
+        let locks = local.table.hypertable().map(|_| Arc::clone(&self.locks));
+        let find = move |shard: Shard| async move {
+            if let Some(locks) = locks {
+                locks.set_time_ceiling(search.chunk, search.epoch, shard.time_max(search.chunk, search.epoch)?);
+            }
+            shard.find_keys(&search).await
+        };
         let matches = local.shard.call(Lane::Write, find).await?;
         self.usage.note_key_search(local.shard.shard(), &local.table, matches.rows_scanned);
         Ok(matches)

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_engine::locks::LockTable;
 pub use meridian_engine::locks::Wanted;
-use meridian_proto::{ChunkId, Refusal, TransactionId};
+use meridian_proto::{ChunkId, Epoch, Refusal, TransactionId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -16,6 +16,9 @@ pub struct Locks {
     /// Chunks that this node has led without a break since their locks were last dropped.
     led: Mutex<HashSet<ChunkId>>,
     released: Notify,
+    /// For chunks whose keys are searched, a time that no row exceeds, with the epoch in which that holds (R46).
+    /// Only a chunk's shard adds an entry.
+    time_ceilings: Mutex<HashMap<ChunkId, (Epoch, i64)>>,
     /// Locked after `table`.
     closed: Mutex<HashMap<ChunkId, Closed>>,
 }
@@ -184,10 +187,28 @@ impl Locks {
 
     /// Drops the locks of a chunk that this node no longer leads.
     pub fn resign(&self, chunk: ChunkId) {
+        self.forget_time_ceiling(chunk);
         if self.led.lock().unwrap_or_else(PoisonError::into_inner).remove(&chunk) {
             self.lock().forget_chunk(chunk);
             self.released.notify_waiters();
         }
+    }
+
+    /// Whether all rows of the chunk are known to be older than `time`.
+    pub fn is_above_time_ceiling(&self, chunk: ChunkId, epoch: Epoch, time: i64) -> bool {
+        self.time_ceilings().get(&chunk).is_some_and(|(valid_in, ceiling)| *valid_in == epoch && time > *ceiling)
+    }
+
+    pub fn set_time_ceiling(&self, chunk: ChunkId, epoch: Epoch, time: i64) {
+        self.time_ceilings().insert(chunk, (epoch, time));
+    }
+
+    pub fn forget_time_ceiling(&self, chunk: ChunkId) {
+        self.time_ceilings().remove(&chunk);
+    }
+
+    fn time_ceilings(&self) -> MutexGuard<'_, HashMap<ChunkId, (Epoch, i64)>> {
+        self.time_ceilings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn presumed(&self) -> HashSet<(ChunkId, TransactionId)> {

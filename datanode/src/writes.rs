@@ -35,8 +35,8 @@ struct ShardWrite {
     floor: Option<Ts>,
     kept_columns: Vec<u32>,
     check: KeyCheck,
-    /// The node's locks, if the write relies on some.
-    locks: Option<Arc<Locks>>,
+    locks: Arc<Locks>,
+    relies_on_locks: bool,
     /// Whether its locks or its rows were gone at its arrival, so that only a duplicate succeeds.
     is_orphan: bool,
     /// Whether the commits that its tombstones have seen were logged for it (R19).
@@ -134,8 +134,8 @@ impl Inner {
             Some((wanted, turn)) => self.lock_for(&write, wanted, *turn).await?,
             None => None,
         };
-        let locks = (call.has_locks || call.lock.is_some()).then(|| Arc::clone(&self.locks));
-        let is_orphan = has_lost_rows || (locks.is_some() && !self.locks.holds(write.chunk, write.transaction));
+        let (locks, relies_on_locks) = (Arc::clone(&self.locks), call.has_locks || call.lock.is_some());
+        let is_orphan = has_lost_rows || (relies_on_locks && !self.locks.holds(write.chunk, write.transaction));
         // Two duplicates without their locks would wait for each other's write intents.
         if write.deleted.is_some() && !is_orphan {
             floor = floor::after_wait(&self.roles, floor, self.wait_for_rows(&write)).await?;
@@ -143,7 +143,17 @@ impl Inner {
         let _room = self.write_room(&local, write.rows.len()).await?;
         let _held = (self.roles.gates.enter(chunk).await?, own_locks);
         let check = KeyCheck::new(call.unique_keys, &local, &self.locks, &self.usage);
-        let write = ShardWrite { write, floor, kept_columns, check, locks, is_orphan, has_outcomes: false, _held };
+        let write = ShardWrite {
+            write,
+            floor,
+            kept_columns,
+            check,
+            locks,
+            relies_on_locks,
+            is_orphan,
+            has_outcomes: false,
+            _held,
+        };
         Ok((Admission { local, portion, _room }, write))
     }
 
@@ -241,6 +251,8 @@ impl ShardWrite {
 
     /// `None`: the chunk lacks outcomes.
     fn append(&self, shard: &Shard, key_locks: KeyLocks) -> Result<Option<Appended>, Refusal> {
+        // R46: before the locks are checked. Whoever gets them afterwards then searches on the shard, behind this append.
+        self.locks.forget_time_ceiling(self.write.chunk);
         let had_locks = !self.is_orphan && self.holds_locks(&key_locks);
         // R21: another transaction may have taken the keys since. A write that is in the log already stands.
         if !had_locks && !shard.has_write(&self.write)? {
@@ -266,7 +278,6 @@ impl ShardWrite {
 
     fn holds_locks(&self, key_locks: &KeyLocks) -> bool {
         let Write { chunk, transaction, .. } = self.write;
-        key_locks.are_held(chunk, transaction)
-            && self.locks.as_ref().is_none_or(|locks| locks.holds(chunk, transaction))
+        key_locks.are_held(chunk, transaction) && (!self.relies_on_locks || self.locks.holds(chunk, transaction))
     }
 }

@@ -224,6 +224,7 @@ impl ConstraintChecker {
             snapshot: snapshot.map(|snapshot| snapshot.ts.0),
             command: snapshot.map_or(self.command, |snapshot| snapshot.unseen).0,
             is_snapshot_read: false,
+            time_min: keys_time_min(probes, numbers),
         })
     }
 
@@ -308,6 +309,14 @@ impl<'a> MatchCollector<'a> {
     fn finish(self) -> Result<StoredMatches, SqlError> {
         Ok(StoredMatches { rows: concat_batches(self.probe.rows.schema_ref(), &self.found)?, by_hash: self.by_hash })
     }
+}
+
+/// The least time of these rows; `None` unless each key compares the time column itself.
+fn keys_time_min(probes: &[KeyProbe<'_>], numbers: &UInt32Array) -> Option<i64> {
+    let KeyProbe { table, rows, .. } = probes[0];
+    let time = table.schema.position_of(table.hypertable()?.time_column)?;
+    let times = numbers_of_times(&take(rows.column(time), numbers, None).ok()?).ok()?;
+    min(&times).filter(|_| probes.iter().all(|probe| probe.key.positions.contains(&time)))
 }
 
 /// The answers of searches for so many keys; `None` if any is inconclusive.
