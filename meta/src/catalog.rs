@@ -27,6 +27,7 @@ pub mod plan;
 mod recovery;
 mod replicas;
 mod roles;
+mod series;
 mod settings;
 mod slots;
 
@@ -157,6 +158,7 @@ impl Catalog {
             command => self.apply_one(version, command),
         };
         self.drop_stray_comments();
+        self.update_series(&definitions.tables);
         // A batch that was rolled back and a command without effect do not change the version.
         if !self.changed.is_empty() {
             self.version = version;
@@ -212,6 +214,9 @@ impl Catalog {
             Command::AlterTable { table, from } => self.alter_table(*table, from),
             Command::CreateHypertable(create) => self.create_hypertable(create),
             Command::SetCompression(set) => self.set_compression(&set),
+            Command::ChooseSeries { table, schema_version, columns, reason } => {
+                self.choose_series(table, schema_version, columns, reason)
+            }
             Command::ChangeDimensions(change) => self.change_dimensions(change),
             Command::AllocateChunks { cells, takes_turns, at } => self.allocate_chunks(&cells, takes_turns, at),
             Command::JoinNode(join) => self.join_node(join),

@@ -653,6 +653,7 @@ fn takes_space(command: &Command) -> bool {
         | Command::AlterTable { .. }
         | Command::CreateHypertable(_)
         | Command::SetCompression(_)
+        | Command::ChooseSeries { .. }
         | Command::ChangeDimensions(_)
         | Command::AllocateChunks { .. }
         | Command::SetProgress { .. }

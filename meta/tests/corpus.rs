@@ -76,7 +76,7 @@ fn commands() -> Vec<Command> {
             takes_turns: true,
             at: None,
         },
-        Command::SetCompression(SetCompression { namespace, table, change: Some(change) }),
+        Command::SetCompression(SetCompression { namespace, table, change: Some(change), is_by_time_alone: false }),
     ]
 }
 

@@ -32,6 +32,12 @@ LEFT JOIN (SELECT table_schema, table_name, sum(rows_written) AS rows_written, s
        ON l.table_schema = h.hypertable_schema AND l.table_name = h.hypertable_name
 ORDER BY 1, 2
 
+-- view: space_keys
+SELECT hypertable_schema AS schema, hypertable_name AS name,
+       format('SELECT add_dimension(%L, by_hash(%L, %s))', format('%I.%I', hypertable_schema, hypertable_name),
+              column_name, number_partitions) AS statement
+FROM meridian_information.space_key_advice ORDER BY 1, 2
+
 -- view: size
 SELECT hypertable_size(format('%I.%I', $1, $2)) AS bytes, approximate_row_count(format('%I.%I', $1, $2)) AS rows,
        sum(number_compressed_chunks) AS compressed, sum(before_compression_total_bytes) AS before,

@@ -14,6 +14,7 @@ use crate::release::Release;
 use crate::replicas::ReplicaSet;
 use crate::role::{Access, Role};
 use crate::schema::TableSchema;
+use crate::series::{SeriesLayout, SeriesReason};
 use crate::sqlstate::BAD_HYPERTABLE_INDEX_DEFINITION;
 use crate::time::{TimeRange, TimeUs};
 use crate::workspace::Workspace;
@@ -49,6 +50,7 @@ pub struct Table {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "each table has one kind, and tables are shared")]
 pub enum TableKind {
     /// A reference table: one chunk for all of time, kept whole.
     Reference,
@@ -75,6 +77,8 @@ pub struct Hypertable {
     pub declared: Vec<Dimension>,
     /// Compression settings; `None` when compression is not enabled.
     pub compression: Option<Compression>,
+    /// The order of new segments; `None` while undecided, and before cluster version 2.
+    pub series: Option<SeriesLayout>,
 }
 
 /// The width that chunks had before it was changed.
@@ -392,6 +396,12 @@ pub struct Cell {
 }
 
 impl Table {
+    /// The table without its series layout, which changes without DDL.
+    #[must_use]
+    pub fn definition(&self) -> Self {
+        Self { kind: self.kind.definition(), ..self.clone() }
+    }
+
     /// How the table generates a column's values, if it does.
     #[must_use]
     pub fn generated(&self, column: ColumnId) -> Option<&GeneratedKind> {
@@ -476,7 +486,42 @@ impl Table {
     }
 }
 
+impl TableKind {
+    /// The kind without its series layout, which changes without DDL.
+    #[must_use]
+    pub fn definition(&self) -> Self {
+        match self {
+            Self::Hypertable(hypertable) => Self::Hypertable(Hypertable { series: None, ..hypertable.clone() }),
+            Self::Reference => Self::Reference,
+        }
+    }
+}
+
 impl Hypertable {
+    /// The columns by which data nodes sort flushed rows, before the time.
+    #[must_use]
+    pub fn series_columns(&self) -> Vec<ColumnId> {
+        self.series.as_ref().map_or_else(|| self.space_columns(), |series| series.columns.clone())
+    }
+
+    #[must_use]
+    pub fn space_columns(&self) -> Vec<ColumnId> {
+        self.space.iter().map(|dimension| dimension.column).collect()
+    }
+
+    /// Whether a user has ruled out series columns with `segmentby = ''`.
+    #[must_use]
+    pub fn is_by_time_alone(&self) -> bool {
+        self.series.as_ref().is_some_and(|series| series.reason == SeriesReason::SegmentBy && series.columns.is_empty())
+    }
+
+    /// Records `segmentby = ''`, or its end.
+    pub fn set_by_time_alone(&mut self, is_by_time_alone: bool) {
+        if is_by_time_alone != self.is_by_time_alone() {
+            self.series = is_by_time_alone.then_some(SeriesLayout::BY_TIME_ALONE);
+        }
+    }
+
     /// The dimensions after the first, as users see them.
     #[must_use]
     pub fn further_dimensions(&self) -> Vec<Dimension> {
@@ -544,6 +589,7 @@ mod tests {
             chunk_interval_us: 7,
             past_intervals,
             past_slots: vec![],
+            series: None,
             integer_now: None,
             space: vec![],
             declared: vec![],

@@ -5,7 +5,9 @@ use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, Generated};
 use crate::continuous::Progress;
 use crate::database::Database;
-use crate::ids::{ChunkId, DatabaseId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts};
+use crate::ids::{
+    ChunkId, ColumnId, DatabaseId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts,
+};
 use crate::job::{Action, Job, Schedule};
 use crate::object::{Comment, Object, SequenceRange};
 use crate::placement::PlacementCommand;
@@ -13,6 +15,7 @@ use crate::release::{ClusterVersion, Release};
 use crate::replicas::LogEnd;
 use crate::role::{AccessChange, ObjectName, Role};
 use crate::schema::Column;
+use crate::series::SeriesReason;
 use crate::start::Start;
 use crate::time::TimeUs;
 use crate::time_mark::TimeMark;
@@ -37,6 +40,14 @@ pub enum Command {
     CreateHypertable(CreateHypertable),
     SetCompression(SetCompression),
     ChangeDimensions(ChangeDimensions),
+    /// Stores the series columns that a data node has chosen, unless the table has some. This is no DDL: the schema
+    /// version stays. Refused with `Conflict` if the table has another version.
+    ChooseSeries {
+        table: TableId,
+        schema_version: SchemaVersion,
+        columns: Vec<ColumnId>,
+        reason: SeriesReason,
+    },
     /// Creates chunks for cells. Idempotent: a cell keeps the chunk that it has.
     AllocateChunks {
         cells: Vec<Cell>,
@@ -192,7 +203,9 @@ impl Command {
     #[must_use]
     pub fn version(&self) -> ClusterVersion {
         match self {
-            Self::DropSealedChunks(_) => ClusterVersion::SECOND,
+            Self::DropSealedChunks(_)
+            | Self::ChooseSeries { .. }
+            | Self::SetCompression(SetCompression { is_by_time_alone: true, .. }) => ClusterVersion::SECOND,
             Self::Rehearsal => ClusterVersion::NEXT,
             Self::Batch(commands) | Self::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {
                 commands.iter().map(Self::version).max().unwrap_or_default()
@@ -267,6 +280,8 @@ pub struct SetCompression {
     pub table: String,
     /// The new settings; `None` turns compression off.
     pub change: Option<CompressionChange>,
+    /// Whether an empty `segment_by` is the user's wish, so that no series columns are chosen.
+    pub is_by_time_alone: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -286,7 +301,7 @@ pub enum DimensionChange {
     IntegerNow(String),
     /// All hash dimensions, as in [`CreateHypertable`].
     Space(Vec<(String, Option<u32>)>),
-    /// The same dimensions with other numbers of cells, for the times that have no chunk yet (R41).
+    /// Other numbers of cells, or further hash dimensions, for the times that have no chunk yet (R41).
     Slots(Vec<(String, Option<u32>)>),
     /// New or changed declarations. Slots and chunks stay as they are.
     Declare(Vec<Dimension>),

@@ -13,6 +13,7 @@ mod job;
 mod object;
 mod placement;
 mod refusal;
+mod series;
 mod transfer;
 mod workspace;
 

@@ -10,12 +10,14 @@
 //! escaped bytes. `numeric` and `packed` hold values as byte strings. `nan` makes all NaNs alike. `durations` and
 //! `usage` add up what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version.
 //! `uuidv7` reads the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has
-//! the value of an added column in older rows.
+//! the value of an added column in older rows. `time_cover` sums up the times of changed rows. `series` has the
+//! columns by which segments are sorted.
 
 pub mod bytea;
 pub mod calendar;
 pub mod ids;
 pub mod time;
+pub mod time_cover;
 pub mod sqlstate;
 pub mod nan;
 pub mod numeric;
@@ -29,6 +31,7 @@ pub mod rows;
 pub mod missing;
 pub mod schema;
 pub mod compression;
+pub mod series;
 pub mod constraint;
 pub mod continuous;
 pub mod object;
@@ -50,6 +53,7 @@ pub mod era;
 pub mod frame;
 pub mod key_hash;
 pub mod leaf;
+pub mod labels;
 pub mod row_hash;
 pub mod slot;
 pub mod zone;

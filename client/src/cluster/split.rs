@@ -193,6 +193,7 @@ mod tests {
                 chunk_interval_us: 10,
                 past_intervals: vec![],
                 past_slots: vec![],
+                series: None,
                 integer_now: None,
                 space,
                 declared: vec![],

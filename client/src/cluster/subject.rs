@@ -109,6 +109,7 @@ impl Subject {
             )
             | Command::ReopenChunk { .. }
             | Command::ForgetChunks { .. }
+            | Command::ChooseSeries { .. }
             | Command::AllocateChunks { .. }
             | Command::AllocateProducer => true,
             Command::SetSetting { name, .. } => name == TIER_ANNOUNCEMENT,

@@ -22,11 +22,12 @@ impl Catalog {
             .change
             .as_ref()
             .map(|change| Compression::changed(before, change, &table.schema, hypertable.time_column));
-        let compression = after.transpose()?;
-        if before == compression.as_ref() {
+        let mut changed = Hypertable { compression: after.transpose()?, ..hypertable.clone() };
+        changed.set_by_time_alone(set.is_by_time_alone);
+        if changed == *hypertable {
             return Ok(Reply::Done);
         }
-        let kind = TableKind::Hypertable(Hypertable { compression, ..hypertable.clone() });
+        let kind = TableKind::Hypertable(changed);
         let table = Table { kind, ..Table::clone(table) };
         self.put_table(table);
         Ok(Reply::Done)

@@ -57,6 +57,7 @@ impl Catalog {
             chunk_interval_us,
             past_intervals: vec![],
             past_slots: vec![],
+            series: None,
             integer_now: None,
             space,
             declared: vec![],
@@ -125,7 +126,7 @@ impl Catalog {
     }
 
     /// Default number of slots. A power of two divides the hash evenly for any later number of nodes.
-    fn default_cells(&self) -> u32 {
+    pub(super) fn default_cells(&self) -> u32 {
         let shards: u32 = self.live_data_nodes().map(|node| u32::from(node.shards)).sum();
         SLOTS_MIN.max(shards.saturating_mul(SLOTS_PER_SHARD)).min(INT16_MAX / 2).next_power_of_two()
     }
@@ -191,6 +192,7 @@ pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]
         chunk_interval_us: 1,
         past_intervals: vec![],
         past_slots: vec![],
+        series: None,
         integer_now: None,
         space: space.to_vec(),
         declared: vec![],

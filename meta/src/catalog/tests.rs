@@ -151,10 +151,15 @@ pub(super) fn create_hypertable(table: &str, space: &[(&str, Option<u32>)]) -> C
     Command::CreateHypertable(hyper(table, space))
 }
 
-fn compress(table: &str, segment_by: &[&str]) -> Command {
+pub(super) fn compress(table: &str, segment_by: &[&str]) -> Command {
     let segment_by = Some(segment_by.iter().map(|name| (*name).to_owned()).collect());
     let change = Some(CompressionChange { segment_by, order_by: None });
-    Command::SetCompression(SetCompression { namespace: "public".into(), table: table.into(), change })
+    Command::SetCompression(SetCompression {
+        namespace: "public".into(),
+        table: table.into(),
+        change,
+        is_by_time_alone: false,
+    })
 }
 
 pub(super) const WEEK: i64 = 7 * 86_400_000_000;
@@ -354,7 +359,7 @@ fn compression_settings_are_those_of_the_last_change_and_checked_as_timescaledb_
     let version = lab.catalog.version();
     lab.ok(compress("cpu", &["host", "rack"]));
     assert_eq!(lab.catalog.version(), version, "the same settings are no change");
-    let off = SetCompression { namespace: "public".into(), table: "cpu".into(), change: None };
+    let off = SetCompression { namespace: "public".into(), table: "cpu".into(), change: None, is_by_time_alone: false };
     lab.ok(Command::SetCompression(off));
     assert_eq!(lab.table("cpu").hypertable().unwrap().compression, None);
 }

@@ -48,7 +48,7 @@ pub(super) struct Alterations {
 
 /// The parts of the catalog before a command by which its alterations are told from its other changes.
 pub(super) struct Definitions {
-    tables: OrdMap<TableId, Arc<Table>>,
+    pub tables: OrdMap<TableId, Arc<Table>>,
     objects: OrdMap<u32, Arc<Object>>,
     jobs: OrdMap<JobId, Arc<Job>>,
     chunks: OrdMap<ChunkId, Arc<Chunk>>,
@@ -252,10 +252,10 @@ fn is_lasting(tables: &OrdMap<TableId, Arc<Table>>, objects: &OrdMap<u32, Arc<Ob
     Some(workspace_of(namespace).is_none())
 }
 
-/// Compares without the placement, and without the counters that an aborted ALTER TABLE raises.
+/// Compares without the placement, the series layout, and the counters that an aborted ALTER TABLE raises.
 fn is_same_table((was, now): (&Arc<Table>, &Arc<Table>)) -> bool {
     let Table { replication_factor, last_column, .. } = **was;
-    let (mut was, mut now) = (Table::clone(was), Table { replication_factor, last_column, ..Table::clone(now) });
+    let (mut was, mut now) = (was.definition(), Table { replication_factor, last_column, ..now.definition() });
     now.schema.version = was.schema.version;
     was.map_groups(|_| GroupId(0));
     now.map_groups(|_| GroupId(0));

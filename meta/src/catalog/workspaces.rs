@@ -42,6 +42,7 @@ impl Catalog {
             | Command::Placement(Propose { .. } | DiscardCopy { .. } | LoseNodes { .. } | Steer(_) | HandOver(_))
             | Command::SetNodeState { .. }
             | Command::ExtendOracle { .. }
+            | Command::ChooseSeries { .. }
             | Command::AdvanceSequence { .. } => false,
             Command::AllocateChunks { .. } => is_in_doubt(),
             _ => is_in_doubt() || self.workspaces.values().any(|workspace| !workspace.claims.is_empty()),

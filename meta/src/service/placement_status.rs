@@ -21,7 +21,9 @@ impl Running {
         let catalog = self.group.read(|state| state.catalog.clone());
         let copies: Vec<_> = self.observed.reports().values().flat_map(|report| report.copies.clone()).collect();
         let damaged = self.observed.reports().values().flat_map(|report| report.damaged.clone()).collect();
-        tokio::task::spawn_blocking(move || status(&catalog, &copies, damaged)).await.ok()
+        let large: Vec<_> =
+            self.observed.reports().values().flat_map(|report| report.large_chunks.clone()).map(ChunkId).collect();
+        tokio::task::spawn_blocking(move || status(&catalog, &copies, damaged, &large)).await.ok()
     }
 }
 
@@ -29,6 +31,7 @@ fn status(
     catalog: &Catalog,
     copies: &[wire::CopyProgress],
     mut damaged: Vec<wire::DamagedCopy>,
+    large_chunks: &[ChunkId],
 ) -> wire::PlacementStatus {
     // The last report of a dead node may name replicas that were replaced since.
     damaged.retain(|copy| {
@@ -54,6 +57,7 @@ fn status(
         move_count: moves.len() as u64,
         is_balancing_paused: catalog.is_balancing_paused(),
         narrow_tables: catalog.narrow_tables(),
+        unkeyed_tables: catalog.unkeyed_tables(large_chunks),
         damaged,
     }
 }

@@ -117,6 +117,7 @@ pub fn metrics() -> Table {
         chunk_interval_us: US_PER_DAY,
         past_intervals: vec![],
         past_slots: vec![],
+        series: None,
         integer_now: None,
         space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],
         declared: vec![],

@@ -147,7 +147,7 @@ impl Overlay {
             let undeclared = Hypertable { declared: newest.declared.clone(), ..followed.clone() };
             let mut changed = Table { kind: TableKind::Hypertable(undeclared), ..Table::clone(table) };
             changed.schema.version = stored.schema.version;
-            if changed == **stored {
+            if changed.definition() == stored.definition() {
                 *table = Arc::new(Table { kind: TableKind::Hypertable(followed), ..changed });
             }
         }

@@ -55,6 +55,8 @@ pub struct Targets {
     pub(crate) is_of_chunk: bool,
     /// Number of cells of each space dimension; `None` if the chunks differ in it, so that slots mean nothing (R41).
     pub(crate) space_cells: Option<Vec<u32>>,
+    /// Whether a chunk is too old to be rewritten into the order of its table's series layout.
+    pub(crate) has_older_order: bool,
 }
 
 impl Targets {
@@ -118,6 +120,7 @@ impl Targets {
             has_whole_keys: true,
             is_of_chunk: false,
             space_cells: self.space_cells.clone(),
+            has_older_order: self.has_older_order || inner.has_older_order,
         })
     }
 }
@@ -189,7 +192,10 @@ pub(crate) fn prune(
     let mut kept = candidates(view, stored, time, slots.values().flatten().copied().collect());
     kept.retain(|chunk| overlaps(chunk, time) && slots[cells_of(chunk)].binary_search(&chunk.slot).is_ok());
     let first = kept.first().map_or(&present, |chunk| cells_of(chunk));
-    let space_cells = kept.iter().all(|chunk| cells_of(chunk) == first).then(|| first.clone());
+    // A space key that the plan's table lacks spreads the rows of the other keys over slots.
+    let knows_keys = table.hypertable().map_or(0, |hypertable| hypertable.space.len()) == present.len();
+    let space_cells = (knows_keys && kept.iter().all(|chunk| cells_of(chunk) == first)).then(|| first.clone());
+    let series = stored.hypertable().and_then(|hypertable| hypertable.series.as_ref());
     let targets = route(view, kept.iter().copied())?;
     let has_whole_keys = space_cells.is_some() && has_whole_keys(&targets);
     Ok(Targets {
@@ -198,6 +204,7 @@ pub(crate) fn prune(
         has_whole_keys,
         is_of_chunk: false,
         space_cells,
+        has_older_order: series.is_some_and(|series| kept.iter().any(|chunk| chunk.range.start < series.since)),
     })
 }
 

@@ -13,6 +13,7 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use meridian_fragment::{ChunkScanExec, finishes_slots, leaves_of};
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::{Table, TableKind};
+use meridian_proto::series::SeriesReason;
 
 use crate::joins::StagedExec;
 use crate::operators::{Texts, facts_of};
@@ -85,7 +86,9 @@ fn names_series(table: &Table, column: &str) -> bool {
     let is_named = |id: &ColumnId| table.schema.column(*id).is_some_and(|known| known.name == column);
     let of_space = hypertable.space.iter().map(|dimension| &dimension.column);
     let of_segments = hypertable.compression.iter().flat_map(|compression| &compression.segment_by);
-    of_space.chain(of_segments).any(is_named)
+    // A column that was chosen for the space it saves may well have long texts.
+    let series = hypertable.series.iter().filter(|series| series.reason != SeriesReason::Size);
+    of_space.chain(of_segments).chain(series.flat_map(|series| &series.columns)).any(is_named)
 }
 
 #[cfg(test)]

@@ -127,6 +127,7 @@ impl From<Hypertable> for wire::Hypertable {
             space: into_all(hypertable.space),
             declared: into_all(hypertable.declared),
             compression: hypertable.compression.map(Into::into),
+            series: hypertable.series.map(Into::into),
         }
     }
 }
@@ -148,6 +149,7 @@ impl TryFrom<wire::Hypertable> for Hypertable {
             space: convert_all(wire.space)?,
             declared: convert_all(wire.declared)?,
             compression: wire.compression.map(TryInto::try_into).transpose()?,
+            series: wire.series.map(TryInto::try_into).transpose()?,
         })
     }
 }
@@ -716,6 +718,11 @@ mod tests {
             past_intervals: vec![PastInterval { before: TimeUs(-3), chunk_interval_us: 4 }],
             past_slots: vec![PastSlots { range: TimeRange::ALL, group: GroupId(2), cells: vec![3] }],
             integer_now: Some("public.tick".into()),
+            series: Some(crate::series::SeriesLayout {
+                columns: vec![ColumnId(2)],
+                reason: crate::series::SeriesReason::Index,
+                since: TimeUs(7),
+            }),
             space: vec![SpaceDimension { column: ColumnId(2), cells: 16 }],
             declared: vec![
                 Dimension { column: ColumnId(2), division: Division::Partitions(3) },

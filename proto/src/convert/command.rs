@@ -151,6 +151,7 @@ impl From<SetCompression> for wire::SetCompression {
             namespace: set.namespace,
             table: set.table,
             enabled,
+            is_by_time_alone: set.is_by_time_alone,
             segment_by: change.segment_by.map(|names| wire::ColumnNames { names }),
             order_by,
         }
@@ -165,7 +166,12 @@ impl TryFrom<wire::SetCompression> for SetCompression {
             segment_by: wire.segment_by.map(|segment_by| segment_by.names),
             order_by: wire.order_by.map(|order_by| into_all(order_by.columns)),
         };
-        Ok(Self { namespace: wire.namespace, table: wire.table, change: wire.enabled.then_some(change) })
+        Ok(Self {
+            namespace: wire.namespace,
+            table: wire.table,
+            change: wire.enabled.then_some(change),
+            is_by_time_alone: wire.is_by_time_alone,
+        })
     }
 }
 
@@ -220,6 +226,14 @@ impl From<Command> for wire::Command {
             }
             Command::CreateHypertable(create) => Wire::CreateHypertable(create.into()),
             Command::SetCompression(set) => Wire::SetCompression(set.into()),
+            Command::ChooseSeries { table, schema_version, columns, reason } => {
+                Wire::ChooseSeries(wire::ChooseSeries {
+                    table: table.0,
+                    schema_version: schema_version.0,
+                    columns: columns.into_iter().map(|column| column.0.into()).collect(),
+                    reason: wire::SeriesReason::from(reason).into(),
+                })
+            }
             Command::ChangeDimensions(change) => Wire::ChangeDimensions(change.into()),
             Command::AllocateChunks { cells, takes_turns, at } => Wire::AllocateChunks(wire::AllocateChunks {
                 cells: into_all(cells),
@@ -328,6 +342,7 @@ impl TryFrom<wire::Command> for Command {
             },
             Wire::CreateHypertable(create) => Self::CreateHypertable(create.try_into()?),
             Wire::SetCompression(set) => Self::SetCompression(set.try_into()?),
+            Wire::ChooseSeries(choice) => choice.try_into()?,
             Wire::ChangeDimensions(change) => Self::ChangeDimensions(change.try_into()?),
             Wire::AllocateChunks(allocate) => Self::AllocateChunks {
                 cells: convert_all(allocate.cells)?,
@@ -503,7 +518,12 @@ mod tests {
             indexes: vec![],
         };
         let compression = |change| {
-            Command::SetCompression(SetCompression { namespace: "public".into(), table: "weather".into(), change })
+            Command::SetCompression(SetCompression {
+                namespace: "public".into(),
+                table: "weather".into(),
+                change,
+                is_by_time_alone: true,
+            })
         };
         let order = OrderByName { column: "time".into(), descending: true, nulls_first: false };
         let join = JoinNode {
@@ -530,6 +550,12 @@ mod tests {
             }),
             Command::CreateHypertable(hypertable),
             compression(None),
+            Command::ChooseSeries {
+                table: TableId(1),
+                schema_version: SchemaVersion(2),
+                columns: vec![crate::ColumnId(3)],
+                reason: crate::series::SeriesReason::Size,
+            },
             compression(Some(CompressionChange::default())),
             compression(Some(CompressionChange { segment_by: Some(vec![]), order_by: Some(vec![order]) })),
             Command::AllocateChunks {

@@ -2,6 +2,7 @@
 //! formats the statements, since it knows how to quote and qualify its own names.
 
 use clap::Args;
+use meridian_proto::series::UNKEYED_CHUNK_ROWS_MAX;
 use serde_json::json;
 use tokio_postgres::{Client, Error, Row};
 
@@ -163,8 +164,13 @@ impl Step {
 impl<'a> Catalog<'a> {
     async fn open(source: &'a Client, has_timescaledb: bool, choice: &Choice) -> Result<Self, Error> {
         let Choice { schema, exclude, hypertable, aggregate } = choice;
-        let choice =
-            json!({ "schemas": schema, "excluded": exclude, "new_hypertables": hypertable, "aggregate": aggregate });
+        let choice = json!({
+            "schemas": schema,
+            "excluded": exclude,
+            "new_hypertables": hypertable,
+            "aggregate": aggregate,
+            "chunk_rows_max": UNKEYED_CHUNK_ROWS_MAX,
+        });
         let mut query = format!("SELECT {}::jsonb", literal(&choice.to_string()));
         let mut add = |relation: &str, key: &str| {
             query += &format!(" || jsonb_build_object('{key}', ARRAY(SELECT to_jsonb(r) FROM {relation} r))");
@@ -203,6 +209,10 @@ impl<'a> Catalog<'a> {
         plan.after_rows = self.steps(include_str!("plan/after_rows.sql")).await?;
         plan.after_rows.extend(self.sequence_values().await?);
         plan.notes = self.query(include_str!("plan/notes.sql")).await?.iter().map(|row| row.get(0)).collect();
+        for row in self.query(include_str!("plan/space_keys.sql")).await? {
+            plan.before_rows.push(Step::optional(row.get("statement")));
+            plan.notes.push(row.get("note"));
+        }
         for call in self.source.query(BUILT_IN_CALLS, &[]).await? {
             for step in plan.before_rows.iter_mut().chain(&mut plan.after_rows) {
                 step.statement = without_schema(&step.statement, call.get(0), call.get(1));

@@ -21,6 +21,11 @@ async fn further_dimensions_and_copies() {
 }
 
 #[tokio::test]
+async fn series_layouts() {
+    run(include_str!("hypertables/layouts.sql")).await;
+}
+
+#[tokio::test]
 async fn default_indexes() {
     run(include_str!("hypertables/indexes.sql")).await;
 }

@@ -199,3 +199,26 @@ async fn wrong_requests_change_nothing_and_certificates_are_verified() {
     check(&import(&postgres, &to, ""), 0, &["The import is finished."]);
     check(&log_in(&node, &options, "SELECT n FROM t"), 0, &["42"]);
 }
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
+async fn a_table_with_large_chunks_gets_a_space_key_if_its_keys_allow_it() {
+    let (postgres, node) = (Postgres::start(), Node::start());
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    source.run(include_str!("import/timescaledb.sql")).await;
+    let to = url(node.sql_port(), "meridian");
+    for change in [
+        "DELETE FROM timescaledb_information.dimensions WHERE num_partitions > 0",
+        "CREATE UNIQUE INDEX once ON public.conditions (time) INCLUDE (device);
+         UPDATE pg_class SET reltuples = 6e7 WHERE relname = '_hyper_1_2_chunk'",
+    ] {
+        source.run(change).await;
+        let plan = import(&postgres, &to, "--dry-run").stdout;
+        assert!(plan.contains("create_hypertable") && !plan.contains("add_dimension"), "{plan}");
+    }
+    source.run("DROP INDEX public.once").await;
+    check(&import(&postgres, &to, ""), 1, &["gets the space key device", "conditions | 3 | 6 | 6"]);
+    let keys = "SELECT column_name, num_partitions FROM timescaledb_information.dimensions \
+                WHERE hypertable_name = 'conditions' AND dimension_type = 'Space'";
+    assert_eq!(target.one(keys).await, "device|64");
+}

@@ -1,4 +1,5 @@
-//! Views of the nodes, of the copies of chunks, and of their moves and damage. Also the experimental view of policies.
+//! Views of the nodes, of the copies of chunks, and of their moves and damage. Also the layouts of hypertables, and
+//! the experimental view of policies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::types::row_schema;
 use meridian_proto::SqlType::{self, Bool, Int2, Int8, Text, Timestamptz};
 use meridian_proto::catalog::{Chunk, Node, NodeState, Table};
+use meridian_proto::series::SeriesReason;
 use meridian_proto::transfer::LAST_BACKUP;
 use meridian_proto::{ChunkId, NodeId, Refusal, wire};
 use tokio::time::Instant;
@@ -37,7 +39,7 @@ pub(crate) struct ClusterView {
     rows: fn(StatementCatalog) -> ReadRows,
 }
 
-pub(crate) const CLUSTER_VIEWS: [ClusterView; 14] = [
+pub(crate) const CLUSTER_VIEWS: [ClusterView; 16] = [
     ClusterView {
         oid: 15_969,
         schema: TIMESCALEDB_EXPERIMENTAL,
@@ -135,6 +137,22 @@ pub(crate) const CLUSTER_VIEWS: [ClusterView; 14] = [
         name: "tiered_chunks",
         columns: tiered_columns,
         rows: |catalog| tiered_rows(catalog).boxed(),
+    },
+    ClusterView {
+        oid: 15_987,
+        schema: MERIDIAN_INFORMATION,
+        name: "layouts",
+        columns: layout_columns,
+        rows: |catalog| {
+            async move { Ok(catalog.tables().iter().filter_map(|table| layout_row(table)).collect()) }.boxed()
+        },
+    },
+    ClusterView {
+        oid: 15_988,
+        schema: MERIDIAN_INFORMATION,
+        name: "space_key_advice",
+        columns: advice_columns,
+        rows: |catalog| advice_rows(catalog).boxed(),
     },
 ];
 
@@ -244,6 +262,39 @@ async fn tiered_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
         }
     }
     Ok(rows)
+}
+
+fn layout_columns() -> Columns {
+    vec![("hypertable_schema", Text), ("hypertable_name", Text), ("series_columns", list()), ("reason", Text)]
+}
+
+fn layout_row(table: &Table) -> Option<Row> {
+    let hypertable = table.hypertable()?;
+    let columns = hypertable.series_columns().into_iter().filter_map(|id| table.schema.column(id));
+    // Before cluster version 2, a table with a space key has its order without a layout.
+    let by_space = (!hypertable.space.is_empty()).then_some(SeriesReason::SpaceKey);
+    let reason = hypertable.series.as_ref().map(|series| series.reason).or(by_space);
+    Some(vec![
+        text(&table.namespace),
+        text(&table.name),
+        texts(columns.map(|column| column.name.clone())),
+        ScalarValue::Utf8(reason.map(|reason| reason.name().to_owned())),
+    ])
+}
+
+fn advice_columns() -> Columns {
+    vec![("hypertable_schema", Text), ("hypertable_name", Text), ("column_name", Text), ("number_partitions", Int8)]
+}
+
+async fn advice_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+    let (_, placement) = ask_leader(&catalog).await?;
+    let database = catalog.view.database(catalog.view.current_database());
+    let own = placement.unkeyed_tables.iter().filter(|table| database.is_some_and(|own| own.name == table.database));
+    Ok(own
+        .map(|table| {
+            vec![text(&table.namespace), text(&table.name), text(&table.column), count(table.partitions.into())]
+        })
+        .collect())
 }
 
 fn node_columns() -> Columns {

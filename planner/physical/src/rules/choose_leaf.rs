@@ -10,8 +10,11 @@ use datafusion::physical_plan::execution_plan::ChildrenPropertiesMode;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 use meridian_fragment::states_first;
 use meridian_fragment::{BucketAggregateExec, FirstRowsExec, MetadataAggregateExec, SeriesOrder, check_allowed};
-use meridian_proto::catalog::Table;
+use meridian_proto::ColumnId;
+use meridian_proto::catalog::{Hypertable, Table};
 
+use super::series_length::useful_order;
+use crate::prune::Targets;
 use crate::remote_scan::RemoteScanExec;
 
 /// Moves `plan`, an operator above the scan, into a fragment with a better leaf; `None` if there is none. `mode` tells
@@ -25,7 +28,7 @@ pub(super) fn choose_leaf(
     if !scan.leaves() || scan.has_barrier_join() || (aggregate.is_none() && !plan.is::<FirstRowsExec>()) {
         return Ok(None);
     }
-    let order = order_of(scan.table());
+    let order = useful_order(order_of(scan.table(), scan.targets()), plan, scan);
     if let Some(aggregate) = aggregate
         && let Some(partial) = partial_of(aggregate, scan)?
         && let Some(fragment) = with_states(&partial, &order)?
@@ -74,18 +77,51 @@ fn partial_of(aggregate: &AggregateExec, scan: &RemoteScanExec) -> Result<Option
     Ok(Some(Arc::new(partial)))
 }
 
-/// The order of rows in the table's segments: by the columns of the compression settings, else by space keys, and then
-/// by time. Segments that are not sorted like this yet are read row by row.
-pub(super) fn order_of(table: &Table) -> SeriesOrder {
+/// The order of rows in the segments of these chunks: by the series columns, and then by time. Segments that are not
+/// sorted like this yet are read row by row.
+pub(super) fn order_of(table: &Table, chunks: &Targets) -> SeriesOrder {
+    let Some(hypertable) = table.hypertable() else { return SeriesOrder::default() };
     let position = |column| table.schema.position_of(column);
-    table.hypertable().map_or_else(SeriesOrder::default, |hypertable| {
-        let compressed = hypertable.compression.as_ref().map_or(&[][..], |compression| &compression.segment_by);
-        let space: Vec<_> = hypertable.space.iter().map(|dimension| dimension.column).collect();
-        let segment_by = if compressed.is_empty() { &space[..] } else { compressed };
-        SeriesOrder {
-            segment_by: segment_by.iter().copied().filter_map(position).collect(),
-            flushed_by: space.iter().copied().filter_map(position).collect(),
-            time: position(hypertable.time_column),
+    // Before cluster version 2 there is no layout, and `segmentby` holds for compressed chunks alone.
+    let compression = hypertable.compression.as_ref().filter(|compression| !compression.segment_by.is_empty());
+    let segment_by =
+        compression.map_or_else(|| hypertable.series_columns(), |compression| compression.segment_by.clone());
+    let flushed_by = if chunks.has_older_order { original_keys(hypertable) } else { hypertable.series_columns() };
+    SeriesOrder {
+        segment_by: segment_by.into_iter().filter_map(position).collect(),
+        flushed_by: flushed_by.into_iter().filter_map(position).collect(),
+        time: position(hypertable.time_column),
+    }
+}
+
+/// The space keys by which chunks older than the layout were flushed. A key that came later has one cell there.
+fn original_keys(hypertable: &Hypertable) -> Vec<ColumnId> {
+    let is_original = |at: usize| hypertable.past_slots.iter().all(|past| past.cells.get(at) != Some(&1));
+    hypertable.space.iter().enumerate().filter(|(at, _)| is_original(*at)).map(|(_, key)| key.column).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_planner_base::fixtures::{metrics, view};
+    use meridian_proto::TimeUs;
+    use meridian_proto::catalog::{CatalogDelta, CatalogObject, TableKind};
+    use meridian_proto::series::{SeriesLayout, SeriesReason};
+    use meridian_proto::time::US_PER_DAY;
+
+    use super::*;
+    use crate::prune::prune;
+
+    #[test]
+    fn an_order_is_promised_only_for_the_chunks_that_get_it() {
+        for (since, flushed_by) in [(TimeUs(0), vec![1, 2]), (TimeUs(US_PER_DAY), vec![1])] {
+            let (mut table, view) = (metrics(), view());
+            let TableKind::Hypertable(hypertable) = &mut table.kind else { panic!() };
+            hypertable.series =
+                Some(SeriesLayout { columns: vec![ColumnId(2), ColumnId(3)], reason: SeriesReason::SegmentBy, since });
+            let changed = vec![CatalogObject::Table(table.clone())];
+            let delta = CatalogDelta { from: view.version(), to: view.version(), changed, removed: vec![] };
+            let order = order_of(&table, &prune(&view.apply(&delta).unwrap(), &table, &[], &[]).unwrap());
+            assert_eq!((order.segment_by, order.flushed_by), (vec![1, 2], flushed_by));
         }
-    })
+    }
 }

@@ -37,7 +37,8 @@ fn sorted_scan(
     if !scan.leaves() {
         return Ok(None);
     }
-    let Some(sorted) = meridian_fragment::sorted_rows(scan.fragment(), sorts, &order_of(scan.table()))? else {
+    let Some(sorted) = meridian_fragment::sorted_rows(scan.fragment(), sorts, &order_of(scan.table(), scan.targets()))?
+    else {
         return Ok(None);
     };
     let fragment = match fetch {
@@ -129,7 +130,9 @@ fn with_first_groups(aggregate: &AggregateExec, count: usize) -> Result<Option<A
     let scan = scan_below(aggregate.input()).and_then(|scan| scan.downcast_ref::<RemoteScanExec>());
     let Some(scan) = scan.filter(|scan| scan.leaves() && is_last(aggregate)) else { return Ok(None) };
     let Some(first) = scan.fragment().downcast_ref::<AggregateExec>() else { return Ok(None) };
-    let Some(sorted) = meridian_fragment::sorted_groups(first, &order_of(scan.table()))? else { return Ok(None) };
+    let Some(sorted) = meridian_fragment::sorted_groups(first, &order_of(scan.table(), scan.targets()))? else {
+        return Ok(None);
+    };
     let Some(ordering) = sorted.properties().output_ordering().cloned() else { return Ok(None) };
     let parts = scan.with_fragment(Arc::new(LocalLimitExec::new(sorted, count)))?;
     rebuilt(aggregate, AggregateMode::Final, in_one_partition(Arc::new(parts), ordering)).map(Some)

@@ -96,7 +96,7 @@ pub(super) fn read_in_order(scan: &RemoteScanExec, fragment: &Plan, order: &LexO
         return Ok(Some(Arc::clone(fragment)));
     }
     match leaf_of(fragment).and_then(|leaf| scan.table_of(leaf)).filter(|_| scan.leaves()) {
-        Some(table) => sorted_rows(fragment, order, &order_of(table)),
+        Some(table) => sorted_rows(fragment, order, &order_of(table, scan.targets())),
         None => Ok(None),
     }
 }

@@ -7,12 +7,13 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::continuous::time_column;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::statement::AlterCompression;
+use meridian_planner_syntax::statement::{AlterCompression, CompressionOptions};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::{Hypertable, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange, SetCompression};
 use meridian_proto::compression::{Compression, CompressionChange, OrderBy, OrderByName};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION};
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
@@ -63,7 +64,7 @@ impl DdlExecutor<'_> {
             }))?;
         }
         if options.is_about_compression() && (hypertable.compression.is_some() || !options.is_reset) {
-            self.change_compression(options.change()?, &table, hypertable, &catalog, cancel).await?;
+            self.change_compression(options, &table, hypertable, &catalog, cancel).await?;
         }
         if let Some(columns) = &options.indexed {
             Box::pin(self.set_sparse_indexes(&table, columns, &catalog, cancel)).await?;
@@ -73,14 +74,14 @@ impl DdlExecutor<'_> {
 
     async fn change_compression(
         &mut self,
-        change: Option<CompressionChange>,
+        options: &CompressionOptions,
         table: &Table,
         hypertable: &Hypertable,
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let before = hypertable.compression.as_ref();
-        let change = change.map(|change| with_unchanged(change, before, table));
+        let change = options.change()?.map(|change| with_unchanged(change, before, table));
         // Meta repeats this check when it applies the command.
         let changed = |change| Compression::changed(before, change, &table.schema, hypertable.time_column);
         let compression = change.as_ref().map(changed).transpose()?;
@@ -101,8 +102,17 @@ impl DdlExecutor<'_> {
         if let Some(id) = catalog.default_policy_of(table.id).filter(|_| compression.is_none()) {
             self.session.open_mut()?.deferred().push(Command::DropJob { id });
         }
-        let command = SetCompression { namespace: table.namespace.clone(), table: table.name.clone(), change };
-        let kind = TableKind::Hypertable(Hypertable { compression, ..hypertable.clone() });
+        // RESET also empties the list, but leaves the series columns to the data nodes.
+        let is_stated = if options.segment_by.is_some() { !options.is_reset } else { hypertable.is_by_time_alone() };
+        let is_by_time_alone = is_stated
+            && hypertable.space.is_empty()
+            && compression.as_ref().is_some_and(|compression| compression.segment_by.is_empty())
+            && catalog.view.cluster_version() >= ClusterVersion::SECOND;
+        let command =
+            SetCompression { namespace: table.namespace.clone(), table: table.name.clone(), change, is_by_time_alone };
+        let mut shown = Hypertable { compression, ..hypertable.clone() };
+        shown.set_by_time_alone(is_by_time_alone);
+        let kind = TableKind::Hypertable(shown);
         self.session
             .open_mut()?
             .alter_at_commit(Command::SetCompression(command), Arc::new(Table { kind, ..table.clone() }));

@@ -8,8 +8,9 @@ use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_syntax::statement::{Partitioning, SpaceCall};
 use meridian_planner_syntax::statements::alter_table::{TableAction, TableChange};
-use meridian_proto::catalog::{Dimension, Division, Hypertable, Table, TableKind};
+use meridian_proto::catalog::{Dimension, Division, Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{
     DIMENSION_NOT_EXIST, DUPLICATE_DIMENSION, HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION,
 };
@@ -52,8 +53,17 @@ impl DdlExecutor<'_> {
         changed.declared = hypertable.further_dimensions();
         changed.declare(&[dimension]);
         match (dimension.division, self.has_rows(&table, &snapshot, cancel).await?) {
-            (_, true) if call.added.is_some() => return Err(not_empty(&table)),
-            (_, true) => {
+            (Division::Interval(_), true) => {
+                return Err(not_empty(&table).with_detail("Only a hypertable without rows can get a range dimension."));
+            }
+            (Division::Partitions(cells), true) => {
+                if call.added.is_some() {
+                    snapshot
+                        .view
+                        .cluster_version()
+                        .require(ClusterVersion::SECOND, "a new space key on a table with rows")?;
+                    check_keys_with(&table, hypertable.clone(), SpaceDimension { column: dimension.column, cells })?;
+                }
                 // A running writer would fail with the old schema version.
                 self.session.lock_definition(&table, LockMode::ShareRowExclusive, &catalog, cancel).await?;
                 self.change_later_slots(&table, &changed.declared)?;
@@ -147,9 +157,14 @@ fn hashed(table: &Table, dimensions: &[Dimension]) -> Vec<(String, Option<u32>)>
     dimensions.iter().filter_map(named).collect()
 }
 
+/// Checks that all unique keys have the column of a new space key. The catalog repeats this at the commit.
+fn check_keys_with(table: &Table, mut hypertable: Hypertable, added: SpaceDimension) -> Result<(), Refusal> {
+    hypertable.space.push(added);
+    Table { kind: TableKind::Hypertable(hypertable), ..table.clone() }.check_keys()
+}
+
 fn not_empty(table: &Table) -> SqlError {
     SqlError::unsupported(format!("hypertable \"{}\" has tuples or empty chunks", table.name))
-        .with_detail("Only a hypertable without rows can get another dimension.")
 }
 
 fn column_name(table: &Table, column: ColumnId) -> String {

@@ -263,6 +263,7 @@ fn partitioned(table: &Table, command: &CreateHypertable, catalog: &StatementCat
         chunk_interval_us: command.chunk_interval_us.unwrap_or(meridian_proto::catalog::CHUNK_INTERVAL_US_DEFAULT),
         past_intervals: vec![],
         past_slots: vec![],
+        series: None,
         integer_now: None,
         space,
         declared: vec![],

@@ -318,8 +318,9 @@ fn is_shared(view: &CatalogView, table: TableId) -> bool {
 /// Whether two views have a table with the same definition and triggers.
 fn is_defined_alike(one: &CatalogView, other: &CatalogView, table: TableId) -> bool {
     let is_trigger = |object: &&Arc<Object>| matches!(&object.kind, ObjectKind::Trigger(of) if of.table == table);
+    let definition = |view: &CatalogView| view.table(table).map(|table| table.definition());
     one.has_definitions_of(other)
-        || one.table(table) == other.table(table)
+        || definition(one) == definition(other)
             && one.objects().filter(is_trigger).eq(other.objects().filter(is_trigger))
 }
 

@@ -87,6 +87,7 @@ fn set_compression(table: &Table) -> Option<Command> {
         namespace: table.namespace.clone(),
         table: table.name.clone(),
         change,
+        is_by_time_alone: table.hypertable()?.is_by_time_alone(),
     }))
 }
 

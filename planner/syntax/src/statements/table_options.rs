@@ -170,7 +170,7 @@ pub fn shown(table: &Table) -> Option<Vec<String>> {
         let order: Vec<_> = compression.order_by.iter().map(|by| name(by.column) + direction(by)).collect();
         options.extend([("segmentby", segments.join(", ")), ("orderby", order.join(", "))]);
     }
-    options.retain(|(_, value)| !value.is_empty());
+    options.retain(|(name, value)| !value.is_empty() || *name == "segmentby" && hypertable.is_by_time_alone());
     Some(options.iter().map(|(name, value)| format!("timescaledb.{name}={value}")).collect())
 }
 

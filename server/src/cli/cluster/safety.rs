@@ -23,11 +23,12 @@ pub fn text(status: &wire::StatusResponse) -> String {
         count => format!("damaged  {count} of the copies; see meridian_information.damage\n"),
     };
     let narrow: String = placement.narrow_tables.iter().map(narrow_lines).collect();
+    let unkeyed: String = placement.unkeyed_tables.iter().map(unkeyed_lines).collect();
     let (live, all) = status.voters();
     let access = if status.may_lose_access_node() { "yes" } else { "no" };
     format!(
         "chunks   {chunks}: {under_replicated} lack copies, {unavailable} unavailable, {move_count} to move{paused}\n\
-         {damage}{narrow}\n\
+         {damage}{narrow}{unkeyed}\n\
          May any one data node be lost now?    {data}\n\
          May any one access node be lost now?  {access}, voters alive: {live} of {all}\n"
     )
@@ -41,7 +42,8 @@ pub fn json(status: &wire::StatusResponse) -> Value {
         "unavailable": placement.unavailable,
         "damaged_copies": placement.damaged.len(),
         "moves": placement.move_count,
-        "tables_with_few_slots": placement.narrow_tables.iter().map(narrow_json).collect::<Vec<_>>(),
+        "tables_with_few_slots": advice_json(&placement.narrow_tables, widening),
+        "tables_without_space_key": advice_json(&placement.unkeyed_tables, keying),
         "balancing_paused": placement.is_balancing_paused,
         "nodes_with_last_copies": last_holders(placement),
         "may_lose_data_node": placement.may_lose_data_node(),
@@ -50,21 +52,31 @@ pub fn json(status: &wire::StatusResponse) -> Value {
 }
 
 fn narrow_lines(table: &wire::NarrowTable) -> String {
-    let wire::NarrowTable { database, slots, shards, .. } = table;
-    let (name, database, statement) = (path(table), quoted(database), widening(table));
-    // A name may hold control characters, which a terminal would obey.
-    let [name, database, statement] = [name, database, statement].map(|text| text.replace(char::is_control, "?"));
-    format!("slots    {name} has {slots} for {shards} shards; in database {database} run:\n         {statement}\n")
+    advice_lines(table, &format!("{} for {} shards", table.slots, table.shards), widening(table))
 }
 
-fn narrow_json(table: &wire::NarrowTable) -> Value {
-    serde_json::json!({
-        "database": table.database,
-        "table": path(table),
-        "slots": table.slots,
-        "shards": table.shards,
-        "statement": widening(table),
-    })
+fn unkeyed_lines(table: &wire::NarrowTable) -> String {
+    advice_lines(table, "large chunks and no space key", keying(table))
+}
+
+fn advice_lines(table: &wire::NarrowTable, problem: &str, statement: String) -> String {
+    let (name, database) = (path(table), quoted(&table.database));
+    // A name may hold control characters, which a terminal would obey.
+    let [name, database, statement] = [name, database, statement].map(|text| text.replace(char::is_control, "?"));
+    format!("slots    {name} has {problem}; in database {database} run:\n         {statement}\n")
+}
+
+fn advice_json(tables: &[wire::NarrowTable], statement: fn(&wire::NarrowTable) -> String) -> Value {
+    let entry = |table: &wire::NarrowTable| {
+        serde_json::json!({
+            "database": table.database,
+            "table": path(table),
+            "slots": table.slots,
+            "shards": table.shards,
+            "statement": statement(table),
+        })
+    };
+    tables.iter().map(entry).collect()
 }
 
 fn path(table: &wire::NarrowTable) -> String {
@@ -82,6 +94,12 @@ fn quoted(name: &str) -> String {
 fn widening(table: &wire::NarrowTable) -> String {
     let [name, column] = [path(table), table.column.clone()].map(|text| text.replace('\'', "''"));
     format!("SELECT set_number_partitions('{name}', {}, '{column}');", table.partitions)
+}
+
+/// The statement that gives the table a space key.
+fn keying(table: &wire::NarrowTable) -> String {
+    let [name, column] = [path(table), table.column.clone()].map(|text| text.replace('\'', "''"));
+    format!("SELECT add_dimension('{name}', by_hash('{column}', {}));", table.partitions)
 }
 
 fn last_holders(placement: &wire::PlacementStatus) -> Vec<u64> {

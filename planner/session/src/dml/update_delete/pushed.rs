@@ -98,7 +98,10 @@ impl WriteExecutor<'_> {
                     || self.session.transaction.as_ref().is_some_and(|open| open.replaced().is_some()),
                 "the statement has several parts",
             ),
-            (catalog.view.table(table.id).is_none_or(|of| of.kind != table.kind), "the partitioning is not committed"),
+            (
+                catalog.view.table(table.id).is_none_or(|of| of.kind.definition() != table.kind.definition()),
+                "the partitioning is not committed",
+            ),
             (
                 catalog.view.data_nodes().any(|node| !node.release.shares_fragments()),
                 "a data node runs another release",
