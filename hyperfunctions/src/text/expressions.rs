@@ -7,9 +7,10 @@
 mod tree;
 mod parse;
 mod search;
+mod agreement;
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use datafusion::common::Result;
 use regex::RegexBuilder;
@@ -28,8 +29,9 @@ const LEVELS_MAX: u32 = 4 * tree::DEPTH_MAX as u32;
 pub(crate) enum Regex {
     /// The crate's match is PostgreSQL's.
     Plain(regex::Regex),
-    /// The crate finds where a match starts.
-    Guided(regex::Regex, Arc<Tree>),
+    /// The crate finds where a match starts. The flag tells whether its whole answer holds. That is proved at the first
+    /// need, since [`Self::is_match`] does without.
+    Guided(regex::Regex, Arc<Tree>, OnceLock<bool>),
     Searched(Arc<Tree>),
 }
 
@@ -48,12 +50,12 @@ impl Regex {
         };
         let Some(text) = tree.root.crate_syntax() else { return Ok(Self::Searched(Arc::new(tree))) };
         let regex = of_crate(&text, Options { ignores_case: tree.ignores_case, ..Options::default() })?;
-        Ok(if tree.root.is_plain() { Self::Plain(regex) } else { Self::Guided(regex, Arc::new(tree)) })
+        Ok(if tree.root.is_plain() { Self::Plain(regex) } else { Self::Guided(regex, Arc::new(tree), OnceLock::new()) })
     }
 
     pub(crate) fn is_match(&self, text: &str) -> Result<bool> {
         match self {
-            Self::Plain(regex) | Self::Guided(regex, _) => Ok(regex.is_match(text)),
+            Self::Plain(regex) | Self::Guided(regex, ..) => Ok(regex.is_match(text)),
             Self::Searched(_) => Ok(self.first_from(text, 0)?.is_some()),
         }
     }
@@ -80,10 +82,11 @@ impl Regex {
 
     fn first_from<'a>(&self, text: &'a str, start: usize) -> Result<Option<Captures<'a>>> {
         let spans = match self {
-            Self::Plain(regex) => regex
-                .captures_at(text, start)
-                .map(|groups| groups.iter().map(|group| group.map(|group| group.range())).collect()),
-            Self::Guided(regex, tree) => match regex.find_at(text, start) {
+            Self::Plain(regex) => crate_spans(regex, text, start),
+            Self::Guided(regex, tree, agrees) if *agrees.get_or_init(|| agreement::crate_agrees(&tree.root)) => {
+                crate_spans(regex, text, start)
+            }
+            Self::Guided(regex, tree, _) => match regex.find_at(text, start) {
                 Some(found) => Search::new(tree, text).like(found.range())?,
                 None => None,
             },
@@ -129,4 +132,94 @@ fn of_crate(pattern: &str, options: Options) -> Result<regex::Regex> {
         .nest_limit(LEVELS_MAX)
         .build()
         .map_err(|error| pattern_refusal(&error))
+}
+
+fn crate_spans(regex: &regex::Regex, text: &str, start: usize) -> Option<Vec<Option<Range<usize>>>> {
+    Some(regex.captures_at(text, start)?.iter().map(|group| group.map(|group| group.range())).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_proved(pattern: &str) -> bool {
+        agreement::crate_agrees(&parse::parse(pattern, Options::default()).unwrap().root)
+    }
+
+    #[test]
+    fn common_patterns_need_no_search() {
+        for pattern in [
+            r"^(GET|PUT|POST) /([a-z]+)/.*",
+            r"(?i)(warn|warning|error):\s+(\S+)",
+            r"(\d{1,3}\.){3}\d{1,3}",
+            r"(\w+)\s*=(-?\d+(\.\d+)?)(?:,|$)",
+            r".*(ERROR|WARN) (\d+)",
+            r"^(?:user-)?([^@]+)@.*$",
+        ] {
+            assert!(is_proved(pattern), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn patterns_with_another_answer_in_the_crate_are_searched() {
+        for pattern in ["a|ab", "a?(ab)?", "((a)|b)+", "(a*)+", "(a|b)c*?", ".*(abc|b)", "(a|ab)(.*)", r"\w?(éa)?"] {
+            assert!(!is_proved(pattern), "{pattern}");
+        }
+    }
+
+    struct Random(u64);
+
+    impl Random {
+        fn below(&mut self, count: usize) -> usize {
+            self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (self.0 >> 33) as usize % count
+        }
+
+        fn pick(&mut self, texts: &[&'static str]) -> &'static str {
+            texts[self.below(texts.len())]
+        }
+
+        fn pattern(&mut self, depth: usize) -> String {
+            (0..=self.below(2 + depth % 2)).map(|_| self.item(depth)).collect()
+        }
+
+        fn item(&mut self, depth: usize) -> String {
+            let atom = match self.below(if depth == 0 { 6 } else { 14 }) {
+                0 => return self.pick(&["", "", "^", "$", r"\y"]).to_owned(),
+                1..6 => self.pick(&["a", "a", "b", "b", " ", "é", "[ab]", "[^a]", r"\s", "."]).to_owned(),
+                kind => {
+                    let branches: Vec<_> = (0..=kind % 2).map(|_| self.pattern(depth - 1)).collect();
+                    format!("({}{})", self.pick(&["", "", "?:"]), branches.join("|"))
+                }
+            };
+            atom + self.pick(&["", "", "", "", "", "", "", "", "?", "?", "*", "+", "{2}", "{1,2}", "*?"])
+        }
+    }
+
+    #[test]
+    fn the_crate_gives_the_groups_of_the_search_where_that_is_proved() {
+        let (mut random, mut compared) = (Random(1), 0);
+        for round in 0..1000 {
+            let flags = random.pick(&["", "", "", "", "(?i)", "(?n)"]);
+            let pattern = format!(
+                "{flags}{}{}",
+                random.pattern(1 + usize::from(round % 4 == 0)),
+                random.pick(&["", "", "$", "(.*)"])
+            );
+            let tree = parse::parse(&pattern, Options::default()).unwrap();
+            if tree.root.is_plain() || !agreement::crate_agrees(&tree.root) {
+                continue;
+            }
+            let regex = Regex::try_new(&pattern, Options::default()).unwrap();
+            for length in 0..40 {
+                let text: String = (0..length / 4)
+                    .map(|_| random.pick(&["a", "a", "a", "b", "b", "b", " ", "é", "A", "\n"]))
+                    .collect();
+                let found = regex.first_from(&text, 0).unwrap().map(|found| found.spans);
+                assert_eq!(found, Search::new(&tree, &text).first_from(0).unwrap(), "{pattern} in {text:?}");
+                compared += usize::from(found.is_some());
+            }
+        }
+        assert!(compared > 2000, "{compared}");
+    }
 }

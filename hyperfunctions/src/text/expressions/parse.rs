@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use datafusion::common::{DataFusionError, Result};
 
-use super::tree::{Class, Counts, DEPTH_MAX, Edge, Length, Node, Options, Part, Tree, escaped, invalid, too_complex};
+use super::tree::{
+    ANY_CHARACTER, Class, Counts, DEPTH_MAX, Edge, Length, Node, Options, Part, Tree, escaped, invalid, too_complex,
+};
 
 /// PostgreSQL's highest count in braces.
 const COUNT_MAX: usize = 255;
@@ -168,7 +170,7 @@ impl Parser<'_> {
             Some('[') if self.eat("[:<:]]") => Part::Edge(Edge::WordStart),
             Some('[') if self.eat("[:>:]]") => Part::Edge(Edge::WordEnd),
             Some('[') => Part::One(Class::new(self.brackets()?, ignores_case)),
-            Some('.') => Part::One(Class::new(if stops_at_lines { "[^\\n]" } else { "(?s:.)" }, false)),
+            Some('.') => Part::One(Class::new(if stops_at_lines { "[^\\n]" } else { ANY_CHARACTER }, false)),
             Some('^') => Part::Edge(if anchors_at_lines { Edge::LineStart } else { Edge::TextStart }),
             Some('$') => Part::Edge(if anchors_at_lines { Edge::LineEnd } else { Edge::TextEnd }),
             Some('\\') | None => self.escape()?,

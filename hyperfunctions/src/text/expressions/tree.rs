@@ -10,6 +10,9 @@ use crate::failures::refusal;
 /// Most levels of a tree, which is processed recursively.
 pub(super) const DEPTH_MAX: usize = 200;
 
+/// The class of all characters, in the crate's syntax.
+pub(super) const ANY_CHARACTER: &str = "(?s:.)";
+
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Options {
     pub ignores_case: bool,
@@ -78,10 +81,10 @@ pub(super) enum Edge {
 /// A set of characters. The `regex` crate decides what belongs to it, so that both ways of matching agree.
 pub(super) struct Class {
     /// The set in the crate's syntax.
-    text: String,
+    pub text: String,
     /// The only member, if that is known without the crate.
     only: Option<char>,
-    ignores_case: bool,
+    pub ignores_case: bool,
     /// One bit for each ASCII member, and the pattern for other characters.
     compiled: OnceLock<Option<(u128, regex::Regex)>>,
 }
@@ -158,7 +161,7 @@ impl Node {
 }
 
 impl Part {
-    fn inner(&self) -> Vec<&Node> {
+    pub(super) fn inner(&self) -> Vec<&Node> {
         match self {
             Self::One(_) | Self::Edge(_) => Vec::new(),
             Self::Look { inner, .. } | Self::Repeat(inner, _) => vec![inner],
