@@ -64,16 +64,15 @@ impl TimeRange {
 /// Start of the bucket of `width` that contains `value`, with buckets aligned to `origin`.
 ///
 /// `None` when `width` is not positive or the start lies outside `i64`.
+#[inline]
 #[must_use]
 pub fn bucket_start(value: i64, width: i64, origin: i64) -> Option<i64> {
     if width <= 0 {
         return None;
     }
-    // The origin is reduced to less than one width first. So only the final result can overflow.
-    let shift = origin.rem_euclid(width);
-    let offset = i128::from(value) - i128::from(shift);
-    let start = offset.div_euclid(i128::from(width)) * i128::from(width) + i128::from(shift);
-    i64::try_from(start).ok()
+    // Remainders have the same difference modulo the width, and theirs cannot overflow.
+    let distance = value.checked_sub(origin).unwrap_or_else(|| value.rem_euclid(width) - origin.rem_euclid(width));
+    value.checked_sub(distance.rem_euclid(width))
 }
 
 /// The chunk interval that contains `time`. Intervals are aligned to 1970-01-01, as in TimescaleDB, and cut off at the
@@ -83,12 +82,8 @@ pub fn bucket_start(value: i64, width: i64, origin: i64) -> Option<i64> {
 pub fn chunk_range(time: TimeUs, interval_us: i64) -> TimeRange {
     assert!(interval_us > 0, "a chunk interval is positive");
     let time = time.0.min(i64::MAX - 1);
-    let start = i128::from(time).div_euclid(i128::from(interval_us)) * i128::from(interval_us);
-    let end = start + i128::from(interval_us);
-    TimeRange {
-        start: TimeUs(i64::try_from(start).unwrap_or(i64::MIN)),
-        end: TimeUs(i64::try_from(end).unwrap_or(i64::MAX)),
-    }
+    let elapsed = time.rem_euclid(interval_us);
+    TimeRange { start: TimeUs(time.saturating_sub(elapsed)), end: TimeUs(time.saturating_add(interval_us - elapsed)) }
 }
 
 #[cfg(test)]
@@ -126,6 +121,18 @@ mod tests {
                 let range = chunk_range(TimeUs(time), interval);
                 assert!(range.start < range.end && range.contains(TimeUs(time)), "{time} in {range:?} of {interval}");
                 assert_eq!(chunk_range(range.start, interval), range);
+            }
+        }
+    }
+
+    #[test]
+    fn buckets_at_the_ends_of_time_agree_with_wide_arithmetic() {
+        let numbers = [i64::MIN, i64::MIN + 1, -US_PER_DAY, -1, 0, 1, 7, US_PER_DAY, i64::MAX - 1, i64::MAX];
+        for (value, origin) in numbers.into_iter().flat_map(|value| numbers.map(|origin| (value, origin))) {
+            for width in numbers.into_iter().filter(|width| *width > 0) {
+                let count = (i128::from(value) - i128::from(origin)).div_euclid(width.into());
+                let start = i128::from(origin) + count * i128::from(width);
+                assert_eq!(bucket_start(value, width, origin), start.try_into().ok(), "{value} {width} {origin}");
             }
         }
     }

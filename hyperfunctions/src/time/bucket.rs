@@ -56,6 +56,26 @@ impl Buckets {
         self.try_start(time_us).ok_or_else(out_of_range)
     }
 
+    /// A faster [`Self::start`] for a column. Neighbouring rows mostly share a bucket, which is then computed once.
+    pub(crate) fn cached_start(self) -> impl FnMut(i64) -> Option<i64> {
+        // Clock changes and months give buckets of varying widths. Only equal times are known to share those.
+        let is_even = self.zone.is_none() && self.offset.is_none_or(|offset| offset.months == 0);
+        let (mut times, mut start) = (0..0, 0);
+        move |time_us| {
+            if time_us == i64::MIN || time_us == i64::MAX {
+                return Some(time_us);
+            }
+            if !times.contains(&time_us) {
+                start = self.try_start(time_us)?;
+                times = match self.width {
+                    Width::Fixed { us } if is_even => start..start.saturating_add(us),
+                    _ => time_us..time_us + 1,
+                };
+            }
+            Some(start)
+        }
+    }
+
     fn try_start(&self, time_us: i64) -> Option<i64> {
         let mut local = match self.zone {
             Some(zone) => zone.to_local(time_us)?,

@@ -161,6 +161,11 @@ fn bucket_integers<T: ArrowPrimitiveType>(args: &[ColumnarValue], rows: usize) -
 where
     T::Native: Into<i64> + TryFrom<i64>,
 {
+    let constant = |arg: &ColumnarValue| i64::try_from(scalar_of(arg)?.cast_to(&DataType::Int64).ok()?).ok();
+    if let (Some(width @ 1..), Some(offset)) = (constant(&args[0]), args.get(2).map_or(Some(0), constant)) {
+        let start = |value: T::Native| T::Native::try_from(bucket_start(value.into(), width, offset)?).ok();
+        return map_values(args[1].to_array(rows)?.as_primitive::<T>(), start);
+    }
     let arrays: Vec<_> = args.iter().map(|arg| arg.to_array(rows)).collect::<Result<_>>()?;
     let columns: Vec<_> = arrays.iter().map(|array| array.as_primitive::<T>()).collect();
     let bucket = |row: usize| -> Result<Option<T::Native>> {
@@ -186,7 +191,10 @@ fn bucket_times(args: &[ColumnarValue], rows: usize) -> Result<ArrayRef> {
     // Width, origin, offset and zone are constants in nearly all queries. Then they are evaluated only once.
     if let Some(constants) = others.iter().map(|arg| scalar_of(arg)).collect::<Option<Vec<_>>>() {
         let buckets = parse_buckets(&constants, times.data_type())?;
-        return map_times(&times, |_| Ok(buckets));
+        return match buckets.zip(times.as_primitive_opt::<TimestampMicrosecondType>()) {
+            Some((buckets, times)) => map_values(times, buckets.cached_start()),
+            None => map_times(&times, |_| Ok(buckets)),
+        };
     }
     let arrays: Vec<_> = others.iter().map(|arg| arg.to_array(rows)).collect::<Result<_>>()?;
     map_times(&times, |row| {
@@ -269,6 +277,23 @@ fn map_times(times: &ArrayRef, buckets: impl Fn(usize) -> Result<Option<Buckets>
         }
         other => internal_err!("time_bucket of type {other}"),
     }
+}
+
+/// Replaces each value by the start of its bucket. `start` returns `None` if that is out of range.
+fn map_values<T: ArrowPrimitiveType>(
+    array: &PrimitiveArray<T>,
+    mut start: impl FnMut(T::Native) -> Option<T::Native>,
+) -> Result<ArrayRef> {
+    let mut values = array.values().to_vec();
+    for (row, value) in values.iter_mut().enumerate() {
+        match start(*value) {
+            Some(start) => *value = start,
+            None if array.is_null(row) => {}
+            None => return Err(out_of_range()),
+        }
+    }
+    let starts = PrimitiveArray::<T>::new(values.into(), array.nulls().cloned());
+    Ok(Arc::new(starts.with_data_type(array.data_type().clone())))
 }
 
 fn map_rows<T: ArrowPrimitiveType>(
@@ -386,5 +411,22 @@ mod tests {
         assert_eq!(coerce(&[text.clone(), zoned.clone(), text.clone()]).unwrap(), [INTERVAL, zoned, text.clone()]);
         assert!(coerce(&[DataType::Int64, DataType::Date32]).is_none());
         assert_eq!(coerce(&[DataType::Int32, DataType::Int16]).unwrap(), vec![DataType::Int32; 2]);
+    }
+
+    #[test]
+    fn constant_arguments_give_the_buckets_of_arguments_in_columns() {
+        let first = us("2024-03-28 00:00");
+        let times =
+            (0..300).chain((0..300).rev()).flat_map(|step| [-1, 0, 0].map(|us| first + step * 1_200_000_000 + us));
+        let times: TimestampMicrosecondArray = times.chain([i64::MAX, i64::MIN]).map(Some).chain([None]).collect();
+        let (rows, times) = (times.len(), ColumnarValue::Array(Arc::new(times.with_timezone("UTC"))));
+        for width in [interval(0, 0, 60), interval(0, 1, 0), interval(1, 0, 0)] {
+            for third in [timestamp("2030-01-01 00:20"), interval(0, 0, -20), interval(1, 0, 0), "Europe/Berlin".into()]
+            {
+                let with = |width| bucket_times(&[width, times.clone(), third.clone().into()], rows).unwrap();
+                let widths = ColumnarValue::Array(width.to_array_of_size(rows).unwrap());
+                assert_eq!(&with(ColumnarValue::Scalar(width.clone())), &with(widths), "{width} {third}");
+            }
+        }
     }
 }
