@@ -7,7 +7,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use arrow::array::{AsArray, RecordBatch};
-use arrow::compute::{concat_batches, filter_record_batch, max, min};
+use arrow::compute::{concat_batches, filter_record_batch};
 use datafusion::execution::memory_pool::MemoryReservation;
 use futures::future::join_all;
 use futures::stream;
@@ -20,6 +20,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::{as_referenced, key_hashes};
 use meridian_proto::row_hash::{numbers_of_times, row_hashes};
 use meridian_proto::rows::{batch_bytes, encode_rows};
+use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ChunkId, Refusal, TransactionId, Ts, wire};
 use tokio::sync::oneshot;
 use tracing::debug;
@@ -72,7 +73,7 @@ struct Round {
 #[derive(Default)]
 struct Found {
     hashes: Vec<u128>,
-    time: Option<(i64, i64)>,
+    cover: TimeCover,
     keys: Vec<u64>,
     come: Vec<RecordBatch>,
 }
@@ -256,8 +257,7 @@ impl Found {
         self.hashes.extend(hashes);
         if let Some(time) = table.hypertable().and_then(|of| table.schema.position_of(of.time_column)) {
             let times = numbers_of_times(rows.column(time)).map_err(malformed)?;
-            let ranges = min(&times).zip(max(&times)).into_iter().chain(self.time);
-            self.time = ranges.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)));
+            self.cover.extend(TimeCover::of(&times).ranges());
         }
         if !layout.new_columns.is_empty() {
             self.come.push(project(rows, &layout.new_columns)?);
@@ -281,11 +281,13 @@ impl Found {
     }
 
     fn finish(self, table: &Table, snapshot: Ts) -> Result<PendingRows, Refusal> {
-        let Self { mut hashes, time, keys, come } = self;
+        let Self { mut hashes, cover, keys, come } = self;
+        let time = cover.hull();
         hashes.sort_unstable();
         hashes.dedup();
         let locks = hashes.iter().map(|hash| *hash as u64).chain(keys).collect();
-        let gone = (!hashes.is_empty()).then(|| (Arc::new(DeletedRows { time, hashes: Some(hashes) }), snapshot));
+        let gone =
+            (!hashes.is_empty()).then(|| (Arc::new(DeletedRows { time, cover, hashes: Some(hashes) }), snapshot));
         let schema = table.schema.arrow();
         let come = come.iter().map(|rows| with_schema(rows, &schema)).collect::<Result<Vec<_>, _>>()?;
         Ok(PendingRows { gone, come: encode_rows(&concat_batches(&schema, &come).map_err(malformed)?)?, locks })

@@ -364,7 +364,8 @@ pub fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Refusal
     hashes.sort_unstable();
     hashes.dedup();
     let time = wire.time_min.zip(wire.time_max);
-    Ok(Arc::new(DeletedRows { time, hashes: (!wire.all).then_some(hashes) }))
+    let cover = wire.time_cover.as_chunks::<2>().0.iter().map(|[min, max]| (*min, *max)).collect();
+    Ok(Arc::new(DeletedRows { time, cover, hashes: (!wire.all).then_some(hashes) }))
 }
 
 fn hashes(bytes: &[u8]) -> Result<Vec<u64>, Refusal> {

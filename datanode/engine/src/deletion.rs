@@ -8,6 +8,7 @@ use arrow::array::{Array, ArrayRef, Int64Array, RecordBatch};
 use arrow::error::ArrowError;
 use meridian_proto::row_hash::{numbers_of_times, row_hashes};
 use meridian_proto::schema::TableSchema;
+use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ColumnId, CommandId, TransactionId, Ts};
 
 use crate::visibility::{Outcome, View};
@@ -30,6 +31,8 @@ const LISTED_ROW_BYTES: usize = 48;
 pub struct DeletedRows {
     /// Range of the time column, both ends included; `None`: any time.
     pub time: Option<(i64, i64)>,
+    /// Narrower ranges within `time`, for invalidations. They are not stored; empty if unknown.
+    pub cover: TimeCover,
     /// Sorted hashes of the deleted rows; `None`: all rows of the time range.
     pub hashes: Option<Vec<u128>>,
 }
@@ -44,7 +47,8 @@ impl DeletedRows {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let listed = self.listed_hashes().map_or(0, <[u128]>::len);
-        DELETION_OVERHEAD_BYTES + self.hashes.as_deref().map_or(0, size_of_val) + listed * LISTED_ROW_BYTES
+        let gaps = self.cover.ranges().len().saturating_sub(1) * size_of::<(i64, i64)>();
+        DELETION_OVERHEAD_BYTES + gaps + self.hashes.as_deref().map_or(0, size_of_val) + listed * LISTED_ROW_BYTES
     }
 
     /// The hashes under which the deletion is listed; `None` if it has too many, or none.

@@ -256,7 +256,7 @@ impl DeletionV3 {
     }
 
     pub(crate) fn restore(&self) -> Listed {
-        let rows = Arc::new(DeletedRows { time: self.time, hashes: self.hashes.clone() });
+        let rows = Arc::new(DeletedRows { time: self.time, hashes: self.hashes.clone(), ..Default::default() });
         let (producer, sequence) = (ProducerId(self.transaction.0), Sequence(self.transaction.1));
         let (transaction, command) = (TransactionId { producer, sequence }, CommandId(self.command));
         (Lsn(self.lsn), Rc::new(Deletion::new(transaction, command, Ts(self.snapshot), rows, self.commit.map(Ts))))

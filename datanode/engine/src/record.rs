@@ -12,6 +12,7 @@ use bytes::Bytes;
 use meridian_proto::replicas::LogPosition;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::TableSchema;
+use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, SchemaVersion, TableId, TransactionId, Ts};
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -90,6 +91,8 @@ pub struct AddedRows {
     pub count: u64,
     /// Range of the time column, both ends included; `None`: any time.
     pub time: Option<(i64, i64)>,
+    /// Narrower ranges within `time`, for invalidations. They are not logged; empty if unknown.
+    pub cover: TimeCover,
     /// Whether `bytes` are light [`columns`] instead of the wire's Arrow batch.
     pub is_light: bool,
     pub bytes: Bytes,
@@ -200,7 +203,8 @@ impl AddedRows {
     pub fn encode(batch: &RecordBatch, wire: &Bytes, time: Option<(i64, i64)>) -> Self {
         let light = columns::encode(batch).filter(|light| light.len() < wire.len());
         let is_light = light.is_some();
-        Self { count: batch.num_rows() as u64, time, is_light, bytes: light.map_or_else(|| wire.clone(), Bytes::from) }
+        let bytes = light.map_or_else(|| wire.clone(), Bytes::from);
+        Self { count: batch.num_rows() as u64, time, cover: TimeCover::default(), is_light, bytes }
     }
 
     /// The rows, and the bytes of their values in memory.

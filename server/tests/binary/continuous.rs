@@ -2,9 +2,12 @@
 //!
 //! `RANDOM_ROUNDS=100 RANDOM_SEED=7 cargo nextest run -p meridian-server continuous::` runs longer.
 
+use std::future::poll_fn;
 use std::time::Duration;
 
-use crate::common::{Cluster, Sql};
+use tokio_postgres::{AsyncMessage, Config, NoTls};
+
+use crate::common::{Cluster, Node, Sql};
 use crate::random_queries::choices::Choices;
 
 const STEPS: usize = 40;
@@ -92,6 +95,46 @@ async fn chunks_that_are_dropped_before_a_new_aggregate_commits_are_stale_in_it(
     });
     assert_eq!(sql.one("SELECT count(*) FROM tens").await, "2");
     refresh_and_compare(&sql, AGGREGATES[0], 0, END).await;
+}
+
+#[tokio::test]
+async fn a_few_changed_rows_make_only_their_own_buckets_stale() {
+    let node = Node::start();
+    let (sql, (name, query)) = (node.connect().await, AGGREGATES[0]);
+    sql.run(TABLES).await;
+    sql.run("CREATE UNIQUE INDEX ON m (host, time)").await;
+    sql.run("INSERT INTO m SELECT t, 1, 1 FROM generate_series(0, 99, 5) t").await;
+    sql.run(&format!("CREATE MATERIALIZED VIEW {name} WITH (timescaledb.continuous) AS {query}")).await;
+    for change in [
+        "INSERT INTO m VALUES (1, 1, 1), (98, 1, 1)",
+        "BEGIN; INSERT INTO m VALUES (12, 1, 1); INSERT INTO m VALUES (82, 1, 1); COMMIT",
+        "UPDATE m SET v = 2 WHERE time IN (20, 70)",
+        "INSERT INTO m VALUES (5, 1, 3), (60, 1, 3) ON CONFLICT (host, time) DO UPDATE SET v = 3",
+        "DELETE FROM m WHERE time IN (30, 90)",
+    ] {
+        sql.run(change).await;
+        assert_eq!(rows_computed_by_refresh(&node, name).await, 2, "{change}");
+        refresh_and_compare(&sql, (name, query), 0, END).await;
+    }
+}
+
+/// Refreshes an aggregate, and adds up the computed rows that its notices report.
+async fn rows_computed_by_refresh(node: &Node, name: &str) -> usize {
+    let mut config = Config::new();
+    config.host("127.0.0.1").port(node.sql_port()).user("meridian").dbname("meridian");
+    let (client, mut connection) = config.connect(NoTls).await.unwrap();
+    let call = format!("CALL refresh_continuous_aggregate('{name}', NULL, NULL)");
+    let refresh = tokio::spawn(async move {
+        client.batch_execute("SET client_min_messages = log").await.unwrap();
+        client.batch_execute(&call).await.unwrap();
+    });
+    let mut computed = 0;
+    while let Some(Ok(AsyncMessage::Notice(notice))) = poll_fn(|context| connection.poll_message(context)).await {
+        let count = notice.message().strip_prefix("computed ").and_then(|rest| rest.split_once(','));
+        computed += count.map_or(0, |(count, _)| count.parse::<usize>().unwrap());
+    }
+    refresh.await.unwrap();
+    computed
 }
 
 async fn create(cluster: &Cluster) -> Sql {

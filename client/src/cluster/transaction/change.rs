@@ -7,6 +7,7 @@ use std::sync::Arc;
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use meridian_proto::catalog::Table;
 use meridian_proto::row_hash::{numbers_of_times, row_hashes};
+use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ChunkId, Refusal, wire};
 
 use super::{StatementStamp, Transaction};
@@ -187,9 +188,12 @@ pub(super) fn deleted_rows(table: &Table, rows: &RecordBatch) -> Result<wire::De
     let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
     let times = time.map(|time| numbers_of_times(rows.column(time))).transpose();
     let times = times.map_err(|error| Refusal::Protocol(error.to_string()))?;
+    let cover = times.as_ref().map(TimeCover::of).unwrap_or_default();
+    let (time_min, time_max) = cover.hull().unzip();
     Ok(wire::DeletedRows {
-        time_min: times.as_ref().and_then(arrow::compute::min),
-        time_max: times.as_ref().and_then(arrow::compute::max),
+        time_min,
+        time_max,
+        time_cover: cover.ranges().flat_map(<[i64; 2]>::from).collect(),
         all: false,
         hashes: hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect(),
     })

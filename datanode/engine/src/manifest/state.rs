@@ -119,13 +119,14 @@ impl StateV3 {
 impl StageV3 {
     fn of((id, stage): (&TransactionId, &Stage)) -> Self {
         let pieces = stage.pieces.iter().map(|(number, piece)| (*number, piece.command.0, piece.row_count)).collect();
-        Self { transaction: stored(*id), holder: stage.holder.0, pieces, time: stage.time }
+        Self { transaction: stored(*id), holder: stage.holder.0, pieces, time: stage.times.hull() }
     }
 
     fn restore(&self) -> (TransactionId, Stage) {
         let piece = |(number, command, row_count)| (number, Piece { row_count, command: CommandId(command) });
         let pieces = self.pieces.iter().copied().map(piece).collect();
-        (restored(self.transaction), Stage { holder: ChunkId(self.holder), pieces, time: self.time })
+        let times = self.time.into_iter().collect();
+        (restored(self.transaction), Stage { holder: ChunkId(self.holder), pieces, times })
     }
 }
 

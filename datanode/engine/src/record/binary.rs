@@ -157,21 +157,21 @@ fn decode_rows(cursor: &mut Cursor<'_>, is_v1: bool) -> Option<RowsBody> {
     let settled = Settled { below, open: (0..open).map(|_| cursor.word().map(Sequence)).collect::<Option<_>>()? };
     let deleted = if flags & FLAG_DELETES == 0 { None } else { Some(Arc::new(decode_deleted(cursor)?)) };
     let bytes = Bytes::copy_from_slice(cursor.rest());
-    let added = AddedRows { count, time, is_light: flags & FLAG_LIGHT != 0, bytes };
+    let added = AddedRows { count, time, is_light: flags & FLAG_LIGHT != 0, bytes, ..Default::default() };
     Some(RowsBody { transaction, settled, piece, command, snapshot, schema_version, standing, deleted, added })
 }
 
 fn decode_deleted(cursor: &mut Cursor<'_>) -> Option<DeletedRows> {
     let (time, count) = (cursor.time()?, cursor.word()?);
     if count == u64::MAX {
-        return Some(DeletedRows { time, hashes: None });
+        return Some(DeletedRows { time, hashes: None, ..Default::default() });
     }
     // Memory grows with the hashes that are really there: a damaged count must not reserve any.
     let mut hashes = Vec::new();
     for _ in 0..count {
         hashes.push(u128::from_le_bytes(cursor.take()?));
     }
-    Some(DeletedRows { time, hashes: Some(hashes) })
+    Some(DeletedRows { time, hashes: Some(hashes), ..Default::default() })
 }
 
 fn encode_order(order: &RowOrder, bytes: &mut Vec<u8>) {
@@ -298,11 +298,17 @@ mod tests {
             command: CommandId(6),
             snapshot: Ts(7),
             schema_version: SchemaVersion(8),
-            added: AddedRows { count: 10, time: Some((-1, 1)), is_light: true, bytes: Bytes::from_static(b"rows") },
+            added: AddedRows {
+                count: 10,
+                time: Some((-1, 1)),
+                is_light: true,
+                bytes: Bytes::from_static(b"rows"),
+                ..Default::default()
+            },
             standing: Standing::Committed(Ts(11)),
             deleted: None,
         };
-        let deleted = DeletedRows { time: Some((-5, 5)), hashes: Some(vec![1, u128::MAX]) };
+        let deleted = DeletedRows { time: Some((-5, 5)), hashes: Some(vec![1, u128::MAX]), ..Default::default() };
         let open = Settled { below: Sequence(4), open: vec![Sequence(1), Sequence(3)] };
         let change = RowsBody { settled: open, deleted: Some(deleted.into()), ..rows.clone() };
         let all = RowsBody { deleted: Some(Arc::default()), ..rows.clone() };

@@ -53,7 +53,7 @@ impl Invalidation {
 }
 
 /// The least range that contains both.
-pub fn hull(one: (i64, i64), other: (i64, i64)) -> (i64, i64) {
+fn hull(one: (i64, i64), other: (i64, i64)) -> (i64, i64) {
     (one.0.min(other.0), one.1.max(other.1))
 }
 

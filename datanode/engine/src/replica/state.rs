@@ -1,14 +1,15 @@
 //! The fold of a chunk's acknowledged records, without their rows. A manifest stores it, and a restart that folds the
-//! later records again ends in the same state.
+//! later records again ends in the same state, except that its invalidations may be wider.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use meridian_proto::replicas::LogPosition;
+use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ChunkId, CommandId, Lsn, ProducerId, SchemaVersion, SegmentId, Sequence, TransactionId, Ts};
 
-use super::invalidations::{Invalidations, hull};
+use super::invalidations::Invalidations;
 use super::planted::{Bug, is_planted};
 use crate::deletion::Deletion;
 use crate::deletion_list::{DeletionList, DeletionV3};
@@ -50,8 +51,8 @@ pub struct ReplicaState {
 pub struct Stage {
     pub holder: ChunkId,
     pub pieces: BTreeMap<u32, Piece>,
-    /// Range of the times that the pieces change; `None`: they change no row.
-    pub time: Option<(i64, i64)>,
+    /// The times that the pieces change; empty if they change no row. A manifest stores only the hull.
+    pub times: TimeCover,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,9 +141,9 @@ impl ReplicaState {
             self.deletion_bytes += deletion.rows.memory_bytes();
             self.deletions.push((lsn, Rc::new(deletion)));
         }
-        let added = (rows.added.count > 0).then_some(rows.added.time);
-        let deleted = rows.deleted.as_ref().map(|deleted| deleted.time);
-        let times = added.into_iter().chain(deleted).map(|time| time.unwrap_or(ANY_TIME));
+        let added = (rows.added.count > 0).then(|| changed_times(rows.added.time, &rows.added.cover));
+        let deleted = rows.deleted.as_ref().map(|deleted| changed_times(deleted.time, &deleted.cover));
+        let times = added.into_iter().chain(deleted).flatten();
         match rows.standing {
             Standing::Committed(commit) => {
                 times.for_each(|time| self.invalidations.note(time, commit));
@@ -150,10 +151,10 @@ impl ReplicaState {
                 self.ended.insert(rows.transaction, Ended { commit: Some(commit), pieces });
             }
             Standing::Staged { holder } => {
-                let empty = Stage { holder, pieces: BTreeMap::new(), time: None };
+                let empty = Stage { holder, pieces: BTreeMap::new(), times: TimeCover::default() };
                 let stage = self.stages.entry(rows.transaction).or_insert(empty);
                 stage.pieces.insert(rows.piece, Piece { row_count: rows.added.count, command: rows.command });
-                stage.time = times.chain(stage.time).reduce(hull);
+                stage.times.extend(times);
             }
         }
     }
@@ -164,7 +165,7 @@ impl ReplicaState {
         self.ended.insert(transaction, Ended { commit, pieces: pieces.collect() });
         let Some(commit) = commit else { return self.undo(transaction, CommandId(0)) };
         self.deletions.commit(transaction, commit);
-        if let Some(time) = stage.and_then(|stage| stage.time) {
+        for time in stage.iter().flat_map(|stage| stage.times.ranges()) {
             self.invalidations.note(time, commit);
         }
     }
@@ -195,4 +196,10 @@ impl ReplicaState {
 pub(crate) fn deletion_of(rows: &RowsBody) -> Option<Deletion> {
     let deleted = Arc::clone(rows.deleted.as_ref()?);
     Some(Deletion::new(rows.transaction, rows.command, rows.snapshot, deleted, rows.standing.commit()))
+}
+
+/// Only the primary that appended a record has its cover. Other replicas and recovery take the whole logged range.
+fn changed_times(logged: Option<(i64, i64)>, cover: &TimeCover) -> impl Iterator<Item = (i64, i64)> + '_ {
+    let whole = logged.unwrap_or(ANY_TIME);
+    cover.ranges().chain((cover.hull() != Some(whole)).then_some(whole))
 }

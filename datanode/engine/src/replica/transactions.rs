@@ -242,7 +242,7 @@ impl Replica {
     #[must_use]
     pub fn time_max(&self) -> i64 {
         let committed = self.state.invalidations.0.iter().map(|range| range.time);
-        let staged = self.state.stages.values().filter_map(|stage| stage.time);
+        let staged = self.state.stages.values().filter_map(|stage| stage.times.hull());
         let pending = self.log.pending().filter_map(rows_of).map(|(_, rows)| rows.added.time.unwrap_or(ANY_TIME));
         committed.chain(staged).chain(pending).map(|(_, max)| max).fold(i64::MIN, i64::max)
     }
@@ -251,7 +251,7 @@ impl Replica {
     /// So do the later rows of a stage that has none yet.
     #[must_use]
     pub fn foreign_stages(&self) -> Vec<(TransactionId, ChunkId)> {
-        let with_rows = self.state.stages.iter().filter(|(_, stage)| stage.time.is_some());
+        let with_rows = self.state.stages.iter().filter(|(_, stage)| stage.times.hull().is_some());
         with_rows.map(|(id, stage)| (*id, stage.holder)).filter(|(_, holder)| *holder != self.chunk).collect()
     }
 

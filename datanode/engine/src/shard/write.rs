@@ -3,11 +3,11 @@
 use std::rc::Rc;
 
 use arrow::array::RecordBatch;
-use arrow::compute::{max, min};
 use meridian_proto::Refusal;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
+use meridian_proto::time_cover::TimeCover;
 
 use super::Shard;
 use super::chunk::{Chunk, ChunkState};
@@ -98,8 +98,9 @@ impl<D: Disk> ChunkState<D> {
             return Err(Refusal::SchemaVersion { asked: write.schema_version, current: self.schema.version });
         }
         let batch = decode_rows(&write.rows, &self.arrow)?;
-        let added = AddedRows::encode(&batch, &write.rows, self.time_range(&batch));
-        let step = self.replica.write(write, added)?;
+        let cover = self.time_cover(&batch).unwrap_or_default();
+        let added = AddedRows::encode(&batch, &write.rows, cover.hull());
+        let step = self.replica.write(write, AddedRows { cover, ..added })?;
         self.note_newest_times(&batch);
         let bytes = memtable::memory_bytes(write.rows.len(), batch.num_columns());
         self.footprints.note(write, &batch, kept_columns);
@@ -107,9 +108,9 @@ impl<D: Disk> ChunkState<D> {
         Ok(step)
     }
 
-    fn time_range(&self, batch: &RecordBatch) -> Option<(i64, i64)> {
+    fn time_cover(&self, batch: &RecordBatch) -> Option<TimeCover> {
         let position = self.schema.columns.iter().position(|column| Some(column.id) == self.sort.time)?;
         let times = numbers_of_times(batch.column(position)).ok()?;
-        min(&times).zip(max(&times))
+        Some(TimeCover::of(&times))
     }
 }

@@ -58,7 +58,13 @@ pub struct Disk {
 impl Row {
     pub fn added(self) -> AddedRows {
         let bytes = [&self.number.to_le_bytes()[..], &[self.key, self.is_violating.into()]].concat().into();
-        AddedRows { count: 1, time: Some((self.number.into(), self.number.into())), is_light: false, bytes }
+        AddedRows {
+            count: 1,
+            time: Some((self.number.into(), self.number.into())),
+            is_light: false,
+            bytes,
+            ..Default::default()
+        }
     }
 
     fn of(added: &AddedRows) -> Option<Self> {

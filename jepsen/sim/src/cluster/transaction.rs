@@ -196,7 +196,11 @@ impl Transaction {
         self.core.note_snapshot(snapshot.timestamp);
         let piece = if self.only.is_some() { self.core.only(change.chunk) } else { self.core.stage(change.chunk) };
         let holder = self.definition.map(|_| CATALOG).or(piece.holder);
-        let named = |row: Row| DeletedRows { time: row.added().time, hashes: Some(vec![row.number.into()]) };
+        let named = |row: Row| DeletedRows {
+            time: row.added().time,
+            hashes: Some(vec![row.number.into()]),
+            ..Default::default()
+        };
         Write {
             chunk: change.chunk,
             epoch: Epoch(0),

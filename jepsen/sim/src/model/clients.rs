@@ -255,7 +255,7 @@ impl World {
         });
         let added = match kind {
             0 => {
-                let range = DeletedRows { time: Some((like.time, like.time)), hashes: None };
+                let range = DeletedRows { time: Some((like.time, like.time)), hashes: None, ..Default::default() };
                 return (Change { chunk, removed: rows, added: Vec::new() }, Some(range));
             }
             _ if kind <= 4 || rows.is_empty() => {

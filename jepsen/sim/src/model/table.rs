@@ -141,7 +141,7 @@ impl Definition {
         hashes.sort_unstable();
         hashes.dedup();
         let times = || rows.iter().map(|row| row.time);
-        DeletedRows { time: times().min().zip(times().max()), hashes: Some(hashes) }
+        DeletedRows { time: times().min().zip(times().max()), hashes: Some(hashes), ..Default::default() }
     }
 
     /// [`Row::extra`] for a value of the fourth column.

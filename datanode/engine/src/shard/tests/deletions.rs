@@ -9,7 +9,7 @@ use crate::statistics::{Answered, Fact};
 use crate::testing::run;
 
 pub(super) fn delete(sequence: u64, snapshot: u64, times: (i64, i64)) -> Write {
-    let deleted = Some(Arc::new(DeletedRows { time: Some(times), hashes: None }));
+    let deleted = Some(Arc::new(DeletedRows { time: Some(times), hashes: None, ..Default::default() }));
     Write { deleted, snapshot: Ts(snapshot), ..write(sequence, []) }
 }
 

@@ -4,6 +4,7 @@ mod compaction;
 mod compression;
 mod corpora;
 mod deletions;
+mod invalidations;
 mod faults;
 mod flushes;
 mod key_searches;

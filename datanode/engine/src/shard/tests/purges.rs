@@ -15,7 +15,7 @@ pub(super) fn reload(sequence: u64, snapshot: u64, values: impl IntoIterator<Ite
     let batch = decode_rows(&rows(values.clone()), &schema().arrow()).unwrap();
     let mut hashes = row_hashes(&schema().columns, batch.columns(), batch.num_rows()).unwrap();
     hashes.sort_unstable();
-    let deleted = Some(Arc::new(DeletedRows { time: None, hashes: Some(hashes) }));
+    let deleted = Some(Arc::new(DeletedRows { time: None, hashes: Some(hashes), ..Default::default() }));
     Write { deleted, snapshot: Ts(snapshot), ..write(sequence, values) }
 }
 
@@ -161,7 +161,7 @@ fn a_deletion_under_a_new_schema_holds_during_a_rewrite_that_began_before() {
                 shard.open_chunk(narrow).await.unwrap();
                 let batch = decode_rows(&rows([19]), &schema().arrow()).unwrap();
                 let hashes = row_hashes(&schema().columns[1..], &batch.columns()[1..], 1).ok();
-                let deleted = Some(Arc::new(DeletedRows { time: None, hashes }));
+                let deleted = Some(Arc::new(DeletedRows { time: None, hashes, ..Default::default() }));
                 let schema_version = SchemaVersion(2);
                 shard.write(Write { deleted, schema_version, snapshot: Ts(20), ..write(2, []) }).await.unwrap();
                 for _ in 0..50 {

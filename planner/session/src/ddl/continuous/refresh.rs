@@ -1,7 +1,7 @@
 //! Refreshes an aggregate. The source's changes and its rows are read at one snapshot. The new rows and the new
 //! progress are one commit, so a refresh that fails has done nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
@@ -16,7 +16,8 @@ use meridian_proto::command::Command;
 use meridian_proto::continuous::{Progress, TimeSet};
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION, UNDEFINED_TABLE};
-use meridian_proto::{Refusal, SqlType, TimeRange, TimeUs, Ts, wire};
+use meridian_proto::time_cover::TimeCover;
+use meridian_proto::{Refusal, SqlType, TimeRange, TimeUs, Ts};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
@@ -155,11 +156,19 @@ impl DdlExecutor<'_> {
             chunks.extend(fresh.map(|chunk| chunk.id));
         }
         let changes = self.session.gateway.cluster.changes_of(&chunks, progress.snapshot, snapshot).await?;
-        let range = |change: &wire::ChangedTimes| {
+        // Each range costs queries over all slots. So the chunks of one period share a bounded number of ranges.
+        let mut periods = BTreeMap::<TimeRange, Vec<_>>::new();
+        for change in changes {
             let chunk = catalog.view.chunk(change.chunk.into()).filter(|chunk| chunk.table == aggregate.source.id);
-            chunk.map_or(TimeRange::ALL, |chunk| range_of(change.min, change.max, time).within(chunk.range))
-        };
-        Ok(changes.iter().map(range).collect())
+            let Some(chunk) = chunk else { return Ok(TimeSet::from_iter([TimeRange::ALL])) };
+            periods.entry(chunk.range).or_default().push((change.min, change.max));
+        }
+        let mut ranges = Vec::new();
+        for (period, changed) in periods {
+            let cover = TimeCover::from_iter(changed);
+            ranges.extend(cover.ranges().map(|(min, max)| range_of(min, max, time).within(period)));
+        }
+        Ok(ranges.into_iter().collect())
     }
 
     async fn watermark(
