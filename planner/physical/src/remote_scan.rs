@@ -20,7 +20,7 @@ use meridian_proto::catalog::Table;
 
 use crate::prune::{Targets, bounds, prune};
 use crate::source::{FragmentSource, PlannedFragment, Traffic};
-use crate::statistics::{ScanEstimate, StatisticsCache};
+use crate::statistics::{BackgroundSurvey, ScanEstimate, StatisticsCache, TableStatistics};
 use crate::yielding::in_turns;
 
 /// A scan on data nodes. Immutable except for its counters.
@@ -47,6 +47,7 @@ pub struct RemoteScanExec {
 pub(crate) struct Selection {
     pub view: Arc<CatalogView>,
     pub statistics: Arc<StatisticsCache>,
+    pub surveyor: Arc<dyn BackgroundSurvey>,
     /// Conditions over all columns of the table.
     pub predicates: Vec<Expression>,
     pub estimate: OnceLock<ScanEstimate>,
@@ -121,6 +122,7 @@ impl RemoteScanExec {
         Ok(Some(scan.with_leaves(self.leaves).with_selection(Selection {
             view,
             statistics,
+            surveyor: Arc::clone(&known.surveyor),
             predicates,
             estimate: OnceLock::new(),
         })))
@@ -131,6 +133,18 @@ impl RemoteScanExec {
         let (table, known) = self.tables().find(|(table, _)| table.id == leaf.table())?;
         let known = known.as_ref()?;
         Some(known.estimate.get_or_init(|| known.statistics.estimate(table, &known.predicates)))
+    }
+
+    /// The fragment's tables that have statistics.
+    pub(crate) fn surveyed_tables(&self) -> impl Iterator<Item = (&Arc<Table>, Arc<TableStatistics>)> {
+        self.tables().filter_map(|(table, known)| Some((table, known.as_ref()?.statistics.of(table)?)))
+    }
+
+    /// Asks for statistics of the table, which later statements will find.
+    pub(crate) fn request_survey(&self) {
+        if let Some(selection) = &self.selection {
+            selection.surveyor.request(&self.table);
+        }
     }
 
     fn tables(&self) -> impl Iterator<Item = (&Arc<Table>, &Option<Arc<Selection>>)> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::physical_plan::ExecutionPlan;
 
+mod series_length;
 mod choose_leaf;
 pub mod cte_inputs;
 mod cte_schemas;

@@ -28,6 +28,10 @@ use tokio::time::Instant;
 pub(crate) const UNKNOWN_ROWS: f64 = 1000.0;
 /// Share of rows that is assumed to pass a condition about which nothing is known.
 pub(crate) const UNKNOWN_SHARE: f64 = 1.0 / 3.0;
+/// Rows from which the length of a table's series decides between plans. Any plan is quick for fewer.
+pub(crate) const LARGE_TABLE_ROWS_MIN: f64 = 100_000.0;
+/// Least time between two background surveys of a table. Each asks the data nodes for the sizes of chunks.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(10);
 /// Size of all samples of a gateway: those of some hundred tables.
 const BYTES_MAX: usize = 32 << 20;
 /// Rows that a table is assumed to gain in a second. Its rows are counted again when they may have doubled.
@@ -62,6 +66,14 @@ pub struct ScanEstimate {
 #[derive(Default)]
 pub struct StatisticsCache {
     tables: Mutex<HashMap<TableId, Entry>>,
+    /// The starts of recent background surveys.
+    requested: Mutex<HashMap<TableId, Instant>>,
+}
+
+/// Takes statistics for later statements, without delaying the present one.
+pub(crate) trait BackgroundSurvey: fmt::Debug + Send + Sync {
+    /// Refreshes the statistics of a table if it is large.
+    fn request(&self, table: &Arc<Table>);
 }
 
 pub(crate) struct Entry {
@@ -103,6 +115,17 @@ impl StatisticsCache {
         {
             bytes -= tables.remove(&oldest).as_ref().map_or(0, size);
         }
+    }
+
+    /// Whether a background survey may start now. If so, it counts as started.
+    pub(crate) fn admit_request(&self, table: TableId, now: Instant) -> bool {
+        let mut requested = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = requested.get(&table).is_none_or(|started| now - *started >= REQUEST_INTERVAL);
+        if is_due {
+            requested.retain(|_, started| now - *started < REQUEST_INTERVAL);
+            requested.insert(table, now);
+        }
+        is_due
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<TableId, Entry>> {

@@ -17,6 +17,7 @@ use meridian_fragment::survey::{SAMPLE_BYTES_MAX, Sketches, Steps, SurveyExec};
 use meridian_planner_base::errors::external;
 use meridian_proto::catalog::{Chunk, ChunkState, Table};
 use meridian_proto::rows::batch_bytes;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 
@@ -25,7 +26,7 @@ use crate::prune::{Targets, route};
 use crate::remote_scan::RemoteScanExec;
 use crate::source::FragmentSource;
 use crate::statistics::span_of;
-use crate::statistics::{Entry, StatisticsCache, TableStatistics};
+use crate::statistics::{BackgroundSurvey, Entry, LARGE_TABLE_ROWS_MIN, StatisticsCache, TableStatistics};
 
 /// Tables that one statement surveys at a time.
 const TABLES_MAX: usize = 16;
@@ -98,13 +99,19 @@ impl Surveyor {
         Entry { known, refresh: task.map(drop).boxed().shared(), started, version }
     }
 
-    async fn take(&self, table: &Arc<Table>) -> Result<()> {
-        let Self { view, statistics, .. } = self;
-        let all: Vec<_> = view.chunks_of(table.id).filter(|chunk| chunk.state == ChunkState::Active).collect();
+    /// Some chunks of a table, their rows, and the estimated rows of the whole table.
+    async fn count(&self, table: &Table) -> Result<(Vec<&Chunk>, u64, f64)> {
+        let all: Vec<_> = self.view.chunks_of(table.id).filter(|chunk| chunk.state == ChunkState::Active).collect();
         let chosen: Vec<&Chunk> = spread(all.len()).map(|at| all[at].as_ref()).collect();
         let sizes = self.sizes.sizes(chosen.iter().map(|chunk| chunk.id).collect()).await.map_err(external)?;
         let counted: u64 = sizes.values().map(|size| size.rows).sum();
         let rows = counted as f64 * all.len() as f64 / chosen.len().max(1) as f64;
+        Ok((chosen, counted, rows))
+    }
+
+    async fn take(&self, table: &Arc<Table>) -> Result<()> {
+        let Self { view, statistics, .. } = self;
+        let (chosen, counted, rows) = self.count(table).await?;
         if !statistics.of(table).is_some_and(|known| known.holds(rows, Instant::now())) {
             let known = self.survey(table, &chosen, counted, rows).await?;
             statistics.keep(table.id, known, |id| view.table(id).is_some());
@@ -142,6 +149,22 @@ impl Surveyor {
         let distinct = |column| sketches.distinct(column, scale).min(room(column).max(sketches.distinct(column, 1.0)));
         let distinct = (0..width).map(|column| distinct(column).min(rows).max(1.0)).collect();
         Ok(TableStatistics { rows, distinct, sample, version: table.schema.version, surveyed: Instant::now() })
+    }
+}
+
+impl BackgroundSurvey for Surveyor {
+    fn request(&self, table: &Arc<Table>) {
+        let Ok(runtime) = Handle::try_current() else { return };
+        if !self.statistics.admit_request(table.id, Instant::now()) {
+            return;
+        }
+        let (surveyor, table) = (self.clone(), Arc::clone(table));
+        runtime.spawn(async move {
+            let counted = timeout(REFRESH_TIMEOUT, surveyor.count(&table)).await;
+            if matches!(counted, Ok(Ok((.., rows))) if rows >= LARGE_TABLE_ROWS_MIN) {
+                surveyor.refresh_one(&table).await;
+            }
+        });
     }
 }
 

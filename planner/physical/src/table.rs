@@ -72,7 +72,8 @@ impl TableReader {
         let source = Arc::clone(&self.source);
         let scan = RemoteScanExec::try_new(Arc::clone(table), Arc::new(targets), fragment, source)?;
         let (view, statistics) = (Arc::clone(&self.view), Arc::clone(&self.surveyor.statistics));
-        let selection = Selection { view, statistics, predicates, estimate: OnceLock::new() };
+        let surveyor = Arc::<Surveyor>::clone(&self.surveyor);
+        let selection = Selection { view, statistics, surveyor, predicates, estimate: OnceLock::new() };
         Ok(Arc::new(scan.with_leaves(self.leaves).with_selection(selection)))
     }
 }

@@ -21,6 +21,7 @@ use meridian_proto::catalog::SpaceDimension;
 use self::conditions::condition_of;
 use super::needs::Needs;
 use super::push_down::for_shards;
+use super::series_length::prefers_hash_join;
 use super::slot_keys::{dimension_of, in_order, over, read_in_order, source_of, space_of};
 use crate::remote_scan::RemoteScanExec;
 
@@ -159,6 +160,7 @@ fn of_hash_join(join: &HashJoinExec) -> Result<Option<Plan>> {
         return Ok(None);
     }
     if let Some(outer) = outer
+        && !prefers_hash_join(join, &on, [outer.scan, inner.scan])
         && let Some(scan) = on_shards(outer, inner, &on)?
     {
         return Ok(Some(scan));

@@ -149,7 +149,7 @@ impl Session {
         };
         for plan in explained.part.plans() {
             if options.costs {
-                // Only joins need statistics to be planned.
+                // Only joins wait for statistics when they are planned.
                 self.catalog_now(cancel).await?.surveyor.refresh(&tables_of(plan)).await;
             }
             if let Some(staged) = plan.downcast_ref::<StagedExec>() {

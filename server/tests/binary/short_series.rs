@@ -1,0 +1,41 @@
+//! A space key with few rows for each value: groups and joins use hash tables, while long series keep their operators.
+
+use std::time::{Duration, Instant};
+
+use crate::common::{Node, PATIENCE};
+
+#[tokio::test]
+async fn only_long_series_are_grouped_and_joined_one_by_one() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    for (table, key, rows) in [("items", "n / 3", 105_000), ("readings", "n % 50", 105_000), ("devices", "n", 50)] {
+        sql.run(&format!("CREATE TABLE {table} (time timestamptz NOT NULL, id int, v int)")).await;
+        sql.run(&format!("SELECT create_hypertable('{table}', 'time', 'id', 2)")).await;
+        sql.run(&format!(
+            "INSERT INTO {table} SELECT timestamptz '2024-01-01' + n * interval '1 s', {key}, 1 \
+             FROM generate_series(0, {rows} - 1) n"
+        ))
+        .await;
+    }
+    // With costs, EXPLAIN would survey the tables itself.
+    let plan = async |query: &str| sql.rows(&format!("EXPLAIN (COSTS OFF) {query}")).await.join("\n");
+    let deadline = Instant::now() + PATIENCE;
+    while plan("SELECT id, sum(v) FROM items GROUP BY 1").await.contains("Bucket Scan") {
+        assert!(Instant::now() < deadline, "a GROUP BY starts a survey");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    sql.run("ANALYZE").await;
+    assert!(plan("SELECT id, avg(v) FROM readings GROUP BY 1").await.contains("Bucket Scan"));
+    for (join, is_by_series, count) in [
+        ("items a JOIN items b USING (id)", false, "315000"),
+        ("readings a JOIN readings b USING (id, time)", true, "105000"),
+        ("devices a JOIN readings b USING (id)", false, "105000"),
+        ("devices a JOIN readings b USING (id, time)", true, "50"),
+        ("devices a JOIN devices b USING (id)", true, "50"),
+    ] {
+        let query = format!("SELECT count(*) FROM {join}");
+        let plan = plan(&query).await;
+        assert_eq!(plan.contains("Series Join"), is_by_series, "{plan}");
+        assert_eq!(sql.one(&query).await, count, "{query}");
+    }
+}
