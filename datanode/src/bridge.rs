@@ -11,7 +11,7 @@ use std::os::unix::thread::JoinHandleExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use meridian_engine::pace::event_loop::{EventLoop, LoopChoice};
 use meridian_engine::pace::executor::{Queue, QueueLatency};
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::{Refusal, ShardId};
-use nix::sched::{CpuSet, sched_getaffinity};
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -31,7 +31,7 @@ use tracing::{error, info};
 
 /// Stack of a shard's thread. Conditions are evaluated recursively, and some have a thousand parts. Unused stack takes
 /// no memory.
-const STACK_BYTES: usize = 8 << 20;
+pub(crate) const STACK_BYTES: usize = 8 << 20;
 /// Requests of the write lane that a shard has at a time, waiting ones included.
 pub const MAILBOX_MESSAGES_MAX: usize = 1024;
 /// Scans that a shard runs at a time, without those that wait for their client to read. Further scans are queued.
@@ -472,10 +472,23 @@ fn allowed_cores() -> Vec<usize> {
     (0..CpuSet::count()).filter(|core| set.is_set(*core) == Ok(true)).collect()
 }
 
+/// Lets a thread that a pinned shard has started run on all other cores.
+pub(crate) fn leave_pinned_core() -> nix::Result<()> {
+    let (this_thread, mut others) = (Pid::from_raw(0), CpuSet::new());
+    let inherited = sched_getaffinity(this_thread)?;
+    allowed_cores()
+        .into_iter()
+        .filter(|core| inherited.is_set(*core) != Ok(true))
+        .try_for_each(|core| others.set(core))?;
+    if others == CpuSet::new() { Ok(()) } else { sched_setaffinity(this_thread, &others) }
+}
+
 /// Number of cores that this process may use by its affinity mask and its CPU quota, at least 1.
 #[must_use]
 pub fn core_count() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
+    // A pinned shard would count only its own core, so the answer from before the pinning is kept.
+    static COUNT: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+    *COUNT
 }
 
 fn stopping(shard: ShardId) -> Refusal {
@@ -546,7 +559,7 @@ mod tests {
             // The kernel may take the core away for a whole slice, but not every time.
             for _ in 0..50 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
-                let read = |_| async { Ok(futures::FutureExt::now_or_never(pace::breathe_reading()).is_some()) };
+                let read = |_| async { Ok(futures::FutureExt::now_or_never(pace::breathe()).is_some()) };
                 went_through |= handle.call(lane, read).await.unwrap();
             }
             assert!(went_through, "{lane:?}");

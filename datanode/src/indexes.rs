@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_client::cluster::{CatalogView, CatalogWatch};
-use meridian_engine::{Indexes, Shard};
-use meridian_proto::TableId;
+use meridian_engine::{Indexes, SeriesColumns, Shard};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
+use meridian_proto::time::US_PER_DAY;
+use meridian_proto::{SqlType, TableId};
 
 use crate::bridge::{Lane, ShardHandle};
 
@@ -56,5 +57,13 @@ fn indexes_of(table: &Table) -> Indexes {
     columns.sort_unstable();
     columns.dedup();
     let key = table.primary_key().filter(|_| table.hypertable().is_none());
-    Indexes { key: key.map(|key| key.columns.clone()).unwrap_or_default(), columns }
+    Indexes { key: key.map(|key| key.columns.clone()).unwrap_or_default(), columns, series: series_of(table) }
+}
+
+fn series_of(table: &Table) -> Option<SeriesColumns> {
+    let hypertable = table.hypertable()?;
+    let layout = hypertable.series.as_ref()?;
+    let is_date = table.schema.column(hypertable.time_column)?.sql_type == SqlType::Date;
+    let since = if is_date { layout.since.0.div_euclid(US_PER_DAY) } else { layout.since.0 };
+    Some(SeriesColumns { columns: layout.columns.clone(), since })
 }

@@ -12,7 +12,7 @@
 //! Shards read old chunks from the `tier`; `tiering` moves them there, and deletes the objects that nobody needs.
 //! Before an orderly stop, the `handover` gives the chunks to their backups.
 //! Shards learn of the tables' keys from `indexes`. They check keys in a write (`key_checks`) or after a request for
-//! locks (`key_searches`).
+//! locks (`key_searches`). Tables without series columns get some by `series_proposals`.
 //! All of them see the catalog through `lineage`, which refuses one that is older than the folder has `seen`.
 //! It also keeps the `stored_view`, from which a `recovery` makes the catalog again when the meta group is lost.
 //!
@@ -33,6 +33,7 @@ mod lineage;
 mod write_clock;
 mod replica_roles;
 mod indexes;
+mod series_proposals;
 mod floor;
 mod disk_figures;
 
@@ -42,6 +43,7 @@ mod replication;
 mod renewals;
 mod statement_error;
 mod read_locks;
+mod scan_workers;
 mod scan;
 mod seal;
 mod maintenance;

@@ -79,14 +79,13 @@ pub fn sizes_on(shard: &Shard, chunks: &[ChunkId]) -> Vec<(ChunkId, wire::ChunkS
     chunks.iter().map(of).collect()
 }
 
-/// The compression settings as positions in the table. Without segment-by columns, the space key separates the series.
+/// The compression settings as positions in the table. Without segment-by columns, the order is that of flushes.
 pub fn order_of(table: &Table, hypertable: &Hypertable) -> Option<CompressionOrder> {
     let settings = hypertable.compression.as_ref()?;
     let position = |column: ColumnId| table.schema.position_of(column);
     let segment_by: Vec<usize> = if settings.segment_by.is_empty() {
         let ordered = |column: &ColumnId| settings.order_by.iter().any(|by| by.column == *column);
-        let space = hypertable.space.iter().map(|dimension| dimension.column);
-        space.filter(|column| !ordered(column)).filter_map(position).collect()
+        hypertable.series_columns().into_iter().filter(|column| !ordered(column)).filter_map(position).collect()
     } else {
         settings.segment_by.iter().copied().filter_map(position).collect()
     };
@@ -133,6 +132,7 @@ mod tests {
                 chunk_interval_us: 1,
                 past_intervals: vec![],
                 past_slots: vec![],
+                series: None,
                 integer_now: None,
                 space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],
                 declared: vec![],

@@ -13,6 +13,7 @@ use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
 use meridian_proto::era::OlderCatalog;
+use meridian_proto::series::UNKEYED_CHUNK_ROWS_MAX;
 use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Refusal, StartMark, wire};
 
 use tokio::sync::{Notify, mpsc, watch};
@@ -71,6 +72,7 @@ pub struct Reporter {
 pub struct Observed {
     is_full: bool,
     log_ends: Vec<wire::ReportedLogEnd>,
+    large_chunks: Vec<u64>,
 }
 
 impl Reporter {
@@ -100,7 +102,29 @@ impl Reporter {
             };
             (is_full, log_ends) = shard.call(Lane::Control, look).await?;
         }
-        Ok(Observed { is_full, log_ends })
+        Ok(Observed { is_full, log_ends, large_chunks: self.large_chunks().await? })
+    }
+
+    /// The chunks whose tables should get a space key. A table's two newest chunks show its present rate.
+    async fn large_chunks(&self) -> Result<Vec<u64>, Refusal> {
+        let (view, mut recent) = (self.cluster.catalog.current(), Vec::new());
+        for table in
+            view.tables().filter(|table| table.hypertable().is_some_and(|hypertable| hypertable.space.is_empty()))
+        {
+            let newest = view.chunks_of(table.id).skip(view.chunk_count(table.id).saturating_sub(2));
+            recent.extend(newest.filter(|chunk| chunk.primary == self.node).map(|chunk| chunk.id));
+        }
+        let mut large = Vec::new();
+        for shard in self.roles.shards() {
+            let mut chunks = recent.clone();
+            let look = move |shard: Shard| async move {
+                chunks
+                    .retain(|chunk| shard.chunk_sizes(*chunk).is_some_and(|sizes| sizes.rows > UNKEYED_CHUNK_ROWS_MAX));
+                Ok(chunks)
+            };
+            large.extend(shard.call(Lane::Control, look).await?);
+        }
+        Ok(large.into_iter().map(|chunk| chunk.0).collect())
     }
 
     /// An empty log for each chunk of which this node is a suspect (R27). Only a dropped chunk may stay without files.
@@ -221,7 +245,7 @@ impl Reporter {
         let access_nodes = view.nodes().filter(|node| node.role == NodeRole::Access);
         let access_nodes =
             access_nodes.map(|node| wire::AccessStart { node: node.id.0, incarnation: node.incarnation.0 }).collect();
-        let Observed { is_full, log_ends } = self.observed.borrow().clone();
+        let Observed { is_full, log_ends, large_chunks } = self.observed.borrow().clone();
         wire::NodeReport {
             node: self.node.0,
             incarnation: self.incarnation.0,
@@ -234,6 +258,7 @@ impl Reporter {
             log_ends,
             copies: self.replication.copy_progress(),
             damaged: self.replication.healer.report(),
+            large_chunks,
             is_full,
             time_zone_rules: meridian_proto::zone::Database::get().version.clone(),
         }

@@ -44,6 +44,7 @@ use crate::disk_figures::disk_figures;
 use crate::identity::Identity;
 use crate::indexes;
 use crate::replica_roles::ReplicaRoles;
+use crate::series_proposals::propose_for_ever;
 use crate::tier::Tier;
 use crate::watchdog::Watchdog;
 
@@ -113,6 +114,7 @@ impl Replication {
             () = self.proposals.send_for_ever(&self.peers) => {}
             () = Arc::clone(&self.peers.roles).follow_catalog() => {}
             () = indexes::follow(&self.peers.cluster.catalog, self.peers.roles.shards()) => {}
+            () = propose_for_ever(&self.peers.cluster, self.peers.roles.shards(), &self.peers.roles.writes) => {}
         }
     }
 

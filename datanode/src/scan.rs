@@ -15,17 +15,17 @@ use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Arr
 use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::{DataFusionError, Result as DataFusionResult};
-use datafusion::execution::SendableRecordBatchStream;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use futures::StreamExt;
 use futures::future::{BoxFuture, Either, select, try_join_all};
-use meridian_engine::pace::breathe_reading;
+use meridian_engine::pace::breathe;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::shard::PointFilter;
 use meridian_engine::{
@@ -42,6 +42,7 @@ use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, Slot, TableId, Transact
 use crate::bridge::Place;
 use crate::read_locks::ReadLock;
 use crate::request::ChunkRef;
+use crate::scan_workers::{BusyCore, ROWS_PER_WORKER, ScanWorkers};
 use crate::statement_error::refusal_of;
 
 /// Batches in flight between a leaf and the plan above it: one is read while another is processed.
@@ -173,9 +174,8 @@ pub async fn run_scan(
     let source = Arc::new(ChunkRows::new(requests, &work.plan, slots.into_iter().collect()));
     let batch_rows = if keeps_top(&work.plan) { TOP_BATCH_ROWS } else { BATCH_ROWS_MAX };
     let context = task_context(source, Arc::clone(&work.runtime), batch_rows);
-    let stream = paced(&work.plan)
-        .and_then(|plan| meridian_fragment::execute(plan, context))
-        .map_err(|error| refusal_of(&error))?;
+    let core = Some(BusyCore::take());
+    let (stream, workers) = start_plan(&shard, &work, context).map_err(|error| refusal_of(&error))?;
 
     let statistics = RefCell::new(ScanStatistics::default());
     let group_memory = Rc::new(MemoryConsumer::new("groups").register(&work.runtime.memory_pool));
@@ -187,12 +187,13 @@ pub async fn run_scan(
         results: &results,
         statistics: &statistics,
         group_memory: Rc::clone(&group_memory),
+        workers: RefCell::new(workers),
     };
     let reading = pin!(asked.stream().for_each_concurrent(None, |request| reader.answer(request)));
     // Registered as able to spill, although it only sends: a client that stops reading must not use up the memory that
     // is guaranteed to other operators.
     let sent_memory = MemoryConsumer::new("results").with_can_spill(true).register(&work.runtime.memory_pool);
-    let outlet = Outlet { place, memory, results: &results };
+    let outlet = Outlet { place, core, memory, results: &results };
     let sending = pin!(send_results(stream, outlet, sent_memory));
     // The plan may end before its leaf, as with LIMIT. The remaining rows are not read.
     let (rows_returned, rest) = match select(sending, reading).await {
@@ -205,6 +206,17 @@ pub async fn run_scan(
     let lock = work.lock.as_ref().filter(|_| rows_returned == 1 && !results.is_disconnected());
     let locked_row = lock.and_then(|lock| lock.try_acquire(&shard, rest.first()?, work.snapshot));
     Ok(Ran::Done(Finished { statistics, rest, locked_row, _results: results.clone() }))
+}
+
+fn start_plan(
+    shard: &Shard,
+    work: &ScanWork,
+    context: Arc<TaskContext>,
+) -> DataFusionResult<(SendableRecordBatchStream, Option<ScanWorkers>)> {
+    let stored: u64 = work.chunks.iter().map(|read| shard.stored_rows(read.chunk)).sum();
+    let (plan, workers) =
+        if stored >= 2 * ROWS_PER_WORKER { ScanWorkers::split(&work.plan, &context)?.unzip() } else { (None, None) };
+    Ok((meridian_fragment::execute(paced(plan.as_ref().unwrap_or(&work.plan))?, context)?, workers))
 }
 
 /// Sends all rows except the last few. Returns the number of all rows, and the rows not sent. An aggregate returns all
@@ -236,7 +248,7 @@ async fn send_results(
                 outlet.send(batch).await?;
             }
         }
-        breathe_reading().await;
+        breathe().await;
     }
     Ok((rows, kept))
 }
@@ -244,6 +256,7 @@ async fn send_results(
 /// The way by which results leave the shard.
 struct Outlet<'a> {
     place: Place,
+    core: Option<BusyCore>,
     memory: Rc<ScanMemory>,
     results: &'a flume::Sender<RecordBatch>,
 }
@@ -260,11 +273,13 @@ impl Outlet<'_> {
     /// Sends a batch as soon as the client makes room for it. Meanwhile other scans run.
     async fn wait_for_reader(&mut self, batch: RecordBatch) -> Result<(), Refusal> {
         self.place.leave();
+        self.core = None;
         let unread = self.memory.begin_unread((RESULT_BATCHES_MAX + 1) * row_bytes(&batch));
         match select(self.results.send_async(batch), pin!(unread.given_up())).await {
             Either::Left((sent, _)) => sent.map_err(|_| Refusal::Canceled)?,
             Either::Right(_) => return Err(Refusal::Memory(UNREAD.to_owned())),
         }
+        self.core = Some(BusyCore::take());
         self.place.enter().await
     }
 }
@@ -365,6 +380,8 @@ struct LeafReader<'a> {
     results: &'a flume::Sender<RecordBatch>,
     statistics: &'a RefCell<ScanStatistics>,
     group_memory: Rc<MemoryReservation>,
+    /// The workers, until the only leaf of their fragment takes them.
+    workers: RefCell<Option<ScanWorkers>>,
 }
 
 /// The plan wants no more rows.
@@ -375,7 +392,7 @@ impl LeafReader<'_> {
         match request {
             Request::Rows(open) => self.serve(open).await,
             Request::Pause(go_on) => {
-                breathe_reading().await;
+                breathe().await;
                 if !self.results.is_disconnected() {
                     // Sending fails only if the plan has ended.
                     let _ = go_on.send(());
@@ -394,7 +411,7 @@ impl LeafReader<'_> {
         // need all of it, so plain rows are read.
         let want = if bounds.len() == open.bounds.len() { self.engine_want(&open) } else { Want::default() };
         let mut facts = if let Want::Facts(facts) = &want { Some(Facts::new(facts.clone())) } else { None };
-        let top = top_rows(&open.part.plan);
+        let (top, mut workers) = (top_rows(&open.part.plan), self.workers.take());
         let step = open.part.plan.downcast_ref::<SurveyExec>().map_or(1, |survey| survey.steps().row_groups);
         let chunks = self.chunks_for(&open, &want, top.as_ref());
         for (at, chunk) in chunks.iter().copied().enumerate() {
@@ -403,15 +420,21 @@ impl LeafReader<'_> {
             ahead.filter(|_| top.is_none()).for_each(|later| self.shard.prefetch(later.chunk));
             let mut bounds = bounds.clone();
             if let Some(top) = &top {
-                // The plan first processes the rows that it got. Then it knows a tighter bound.
-                give_turn().await;
-                bounds.extend(top.bound().as_ref().and_then(engine_bound));
+                bounds.extend(cutoff_of(top).await);
             }
             let scan = self.scan_of(chunk, &bounds, &any_of, &open);
             // The chunks' own numbers may lie at any distance. The first one makes the shards differ.
             let place = chunks[0].chunk.0 + at as u64;
             let read = match self.shard.scan_for(scan, want.clone()) {
-                Ok(stream) => self.read_chunk(stream.sampled(step, place).counted_in(&self.memory), &open).await,
+                Ok(stream) => {
+                    self.read_chunk(
+                        stream.sampled(step, place).counted_in(&self.memory),
+                        top.as_ref(),
+                        workers.as_mut(),
+                        &open,
+                    )
+                    .await
+                }
                 Err(refusal) => self.hand_over(&open, Err(refusal)).await.map(|()| None),
             };
             match (read, &mut facts) {
@@ -483,7 +506,7 @@ impl LeafReader<'_> {
             if self.hand_over(open, batch).await.is_err() {
                 return;
             }
-            breathe_reading().await;
+            breathe().await;
             // Lets the plan run: these rows may be all that it wants.
             give_turn().await;
         }
@@ -520,24 +543,43 @@ impl LeafReader<'_> {
         chunks
     }
 
-    async fn read_chunk(&self, mut stream: ScanStream, open: &Open) -> Result<Option<Facts>, Enough> {
+    async fn read_chunk(
+        &self,
+        mut stream: ScanStream,
+        top: Option<&TopRows>,
+        mut workers: Option<&mut ScanWorkers>,
+        open: &Open,
+    ) -> Result<Option<Facts>, Enough> {
+        if let Some(top) = top {
+            stream = stream.for_top(top.column, top.is_descending);
+        }
+        if workers.is_some() {
+            stream.return_after_each_read();
+        }
         let mut counted = ScanStatistics::default();
         while let Some(batch) = stream.next_batch().await {
             self.count(&mut counted, stream.statistics());
+            let rows_scanned = self.statistics.borrow().rows_scanned;
+            if let Some(workers) = &mut workers
+                && let Err(refusal) = workers.feed(&mut stream, rows_scanned).await
+            {
+                self.hand_over(open, Err(refusal)).await?;
+            }
             self.hand_over(open, batch).await?;
-            breathe_reading().await;
+            if let Some(top) = top.filter(|_| stream.wants_cutoff()) {
+                stream.set_cutoff(cutoff_of(top).await);
+            }
+            breathe().await;
         }
         self.count(&mut counted, stream.statistics());
         Ok(stream.take_facts())
     }
 
     fn engine_want(&self, open: &Open) -> Want {
+        let predicates = || row_predicates(&open.part.plan).into_iter().map(series_predicate).collect();
         match &open.want {
-            meridian_fragment::Want::Rows | meridian_fragment::Want::Sorted(_) => {
-                let predicates = row_predicates(&open.part.plan);
-                Want::Rows(Rc::new(predicates.into_iter().map(series_predicate).collect()))
-            }
-            meridian_fragment::Want::Series(series) => Want::Series(SeriesSearch::new(series.clone())),
+            meridian_fragment::Want::Rows | meridian_fragment::Want::Sorted(_) => Want::Rows(Rc::new(predicates())),
+            meridian_fragment::Want::Series(series) => Want::Series(SeriesSearch::new(series.clone(), predicates())),
             meridian_fragment::Want::Facts(facts) => Want::Facts(facts.clone()),
             // Groups can be built only if the whole predicate is known here. Otherwise plain rows are read.
             meridian_fragment::Want::Buckets(buckets) => match key_predicate(&open.part.plan) {
@@ -611,6 +653,12 @@ impl LeafReader<'_> {
     }
 }
 
+async fn cutoff_of(top: &TopRows) -> Option<meridian_engine::Bound> {
+    // The plan first processes the rows that it got. Then it knows a tighter bound.
+    give_turn().await;
+    engine_bound(&top.bound()?)
+}
+
 fn keeps_top(plan: &Arc<dyn ExecutionPlan>) -> bool {
     plan.downcast_ref::<SortExec>().is_some_and(|sort| sort.fetch().is_some())
         || plan.children().into_iter().any(keeps_top)
@@ -675,8 +723,8 @@ fn combined(a: ScanStatistics, b: ScanStatistics, by: fn(u64, u64) -> u64) -> Sc
 
 /// A predicate that fails on a series excludes nothing. The plain scan fails in the same way and reports the error.
 fn series_predicate(predicate: KeyPredicate) -> SeriesPredicate {
-    let columns = predicate.columns.clone();
-    SeriesPredicate::new(columns, Box::new(move |columns| predicate.test(columns).ok()))
+    let (columns, labels) = (predicate.columns.clone(), predicate.label_matchers());
+    SeriesPredicate::new(columns, Box::new(move |columns| predicate.test(columns).ok())).with_labels(labels)
 }
 
 /// The answers as values of the plan, in the order of the leaf's facts.

@@ -23,9 +23,11 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_hyperfunctions::failures::refusal;
+use meridian_proto::labels::LabelMatcher;
 use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 use crate::bound::{self, Bound, exact_bound_of};
+use crate::label_matchers::label_matchers;
 use crate::leaf::{ChunkSource, leaf_of, source_of};
 use crate::metadata::properties_over;
 use crate::operator_methods;
@@ -56,6 +58,11 @@ pub struct KeyPredicate {
 }
 
 impl KeyPredicate {
+    #[must_use]
+    pub fn label_matchers(&self) -> Vec<LabelMatcher> {
+        label_matchers(&self.expr)
+    }
+
     /// The rows of these columns for which the predicate is true.
     pub fn test(&self, columns: &[ArrayRef]) -> Result<BooleanBuffer> {
         let rows = columns.first().map_or(1, |column| column.len());

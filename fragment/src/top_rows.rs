@@ -1,5 +1,5 @@
-//! A sort with a limit tightens its bound with every batch. Its leaf reads chunks one after another, and asks for the
-//! current bound before each of them.
+//! A sort with a limit tightens its bound with every batch. Its leaf asks for the current bound
+//! before it reads further.
 
 use std::sync::Arc;
 

@@ -22,6 +22,15 @@ pub struct Indexes {
     pub key: Vec<ColumnId>,
     /// Columns of all keys, foreign keys and indexes.
     pub columns: Vec<ColumnId>,
+    pub series: Option<SeriesColumns>,
+}
+
+/// The columns by which a hypertable's segments are sorted before the time, instead of the chunk's own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SeriesColumns {
+    pub columns: Vec<ColumnId>,
+    /// The time, in its column's unit, from which on older segments are rewritten into this order.
+    pub since: i64,
 }
 
 /// The indexed columns that a scan restricts to single values. Each wanted row has one of these in each column.
@@ -39,18 +48,34 @@ pub struct SoughtColumn {
 }
 
 impl Indexes {
+    /// The series and the time of a chunk's new segments.
+    pub(crate) fn sort_key(&self, sort: &SortKey, schema: &TableSchema) -> SortKey {
+        let Some(series) = &self.series else { return sort.clone() };
+        let is_usable = |id: &ColumnId| schema.column(*id).is_some() && sort.time != Some(*id);
+        SortKey { segment_by: series.columns.iter().copied().filter(is_usable).collect(), time: sort.time }
+    }
+
+    /// Whether an uncompressed segment with these times is rewritten if it has another order.
+    pub(crate) fn reorders(&self, times: Option<(i64, i64)>) -> bool {
+        !self.key.is_empty() || self.series.as_ref().zip(times).is_some_and(|(series, (_, max))| max >= series.since)
+    }
+
     /// The order of the rows in a segment that is not compressed.
     pub(crate) fn order(&self, sort: &SortKey, schema: &TableSchema) -> RowOrder {
         let key = self.key.iter().copied().filter(|id| schema.column(*id).is_some());
         let order_by: Vec<_> = key.map(OrderColumn::ascending).collect();
-        if order_by.is_empty() { RowOrder::from(sort) } else { RowOrder { segment_by: Vec::new(), order_by } }
+        if order_by.is_empty() {
+            RowOrder::from(&self.sort_key(sort, schema))
+        } else {
+            RowOrder { segment_by: Vec::new(), order_by }
+        }
     }
 
     /// The columns that get filters in a segment of this order. Zone maps and directories find series and times.
     pub(crate) fn filtered(&self, sort: &SortKey, order: &RowOrder, schema: &TableSchema) -> Vec<ColumnId> {
         let is_filtered = |id: &ColumnId| {
             schema.column(*id).is_some_and(|column| has_hashes(&column.sql_type))
-                && !sort.has(*id)
+                && sort.time != Some(*id)
                 && !order.segment_by.contains(id)
         };
         self.columns.iter().copied().filter(is_filtered).collect()

@@ -36,6 +36,7 @@ pub mod wal;
 
 pub mod segment;
 
+pub mod series_choice;
 pub mod leaf;
 
 pub mod manifest;
@@ -52,7 +53,7 @@ mod testing;
 pub use deletion::DeletedRows;
 pub use disk::{Disk, DiskError, DiskFile, LocalDisk, SimulatedDisk};
 pub use error::EngineError;
-pub use index::Indexes;
+pub use index::{Indexes, SeriesColumns};
 pub use leaf::{BucketSearch, GroupMemory, GroupStates, SeriesPredicate, SeriesSearch, SeriesTest, Want};
 pub use objects::{Object, Objects, SimulatedObjects};
 pub use replica::{Answer, Decide, Decision, Question, Resolve, Undo, Verdict, Write, WriteMode};

@@ -9,7 +9,7 @@ mod look_up;
 mod keys;
 pub mod sort;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -27,6 +27,7 @@ pub(crate) use self::look_up::MemoryMatches;
 use self::look_up::{LookUps, Numbered};
 use crate::deletion::Origin;
 use crate::deletion_list::Deletions;
+use crate::replica::ANY_TIME;
 use crate::visibility::{Outcome, View};
 
 /// Batches with fewer rows than this are merged. Otherwise single-row inserts would take 20 KB of memory a row.
@@ -79,6 +80,15 @@ pub struct Memtable {
     rows: u64,
     /// Number of small batches at the end of the committed ones.
     small_tail: usize,
+    /// Rows that scans have taken from here.
+    rows_read: Cell<u64>,
+}
+
+/// The rows of one batch that a reader sees.
+pub struct VisibleRows {
+    pub batch: RecordBatch,
+    /// A range with all their times, both ends included.
+    pub times: (i64, i64),
 }
 
 /// Rows that are being flushed, and the outcomes of their transactions that arrived meanwhile.
@@ -226,6 +236,20 @@ impl Memtable {
         self.rows
     }
 
+    #[must_use]
+    pub fn committed_rows(&self) -> usize {
+        self.contents.committed.last().map_or(0, Numbered::end)
+    }
+
+    #[must_use]
+    pub fn rows_read(&self) -> u64 {
+        self.rows_read.get()
+    }
+
+    pub fn note_read(&self, rows: usize) {
+        self.rows_read.update(|read| read + rows as u64);
+    }
+
     fn count(&mut self, batch: &RecordBatch, bytes: usize) {
         self.bytes += bytes;
         self.rows += batch.num_rows() as u64;
@@ -365,11 +389,13 @@ impl Contents {
         &self,
         reading: &Reading<'_>,
         outcome: impl Fn(TransactionId) -> Outcome,
-    ) -> Result<Vec<RecordBatch>, ArrowError> {
+    ) -> Result<Vec<VisibleRows>, ArrowError> {
         let Reading { view, columns, bounds, .. } = *reading;
-        let mut visible = Vec::new();
-        let add = |visible: &mut Vec<RecordBatch>,
-                   batch: &RecordBatch,
+        let (mut visible, mut found) = (Vec::new(), Vec::new());
+        let time = reading.time.and_then(|time| reading.schema.position_of(time));
+        let at_any_time = |batch| VisibleRows { batch, times: ANY_TIME };
+        let add = |visible: &mut Vec<VisibleRows>,
+                   (batch, findings): (&RecordBatch, &mut Findings),
                    seen: Option<BooleanBuffer>,
                    left: Option<BooleanBuffer>| {
             let rows = match (seen, left) {
@@ -379,16 +405,20 @@ impl Contents {
             if rows.as_ref().is_some_and(|rows| rows.count_set_bits() == 0) {
                 return Ok(());
             }
+            let times = time.and_then(|time| findings.range(batch, time)).unwrap_or(ANY_TIME);
             let projected = project(batch, columns)?;
-            visible.push(match rows {
+            let batch = match rows {
                 Some(rows) => filter_record_batch(&projected, &BooleanArray::new(rows, None))?,
                 None => projected,
-            });
+            };
+            visible.push(VisibleRows { batch, times });
             Ok::<_, ArrowError>(())
         };
         let origin =
             |rows: &CommittedRows, row| Some(rows.commits.get(row)).filter(|of| view.sees(*of)).map(Origin::Committed);
-        for rows in self.look_ups.find((None, &self.committed), reading, origin, &mut visible)? {
+        let unsearched = self.look_ups.find((None, &self.committed), reading, origin, &mut found)?;
+        visible.extend(found.drain(..).map(at_any_time));
+        for rows in unsearched {
             let mut findings = rows.findings.borrow_mut();
             if !findings.may_match(&rows.batch, bounds) {
                 continue;
@@ -399,7 +429,7 @@ impl Contents {
                 Seen::Some(mask) => Some(mask),
             };
             let left = findings.left(&rows.batch, reading, |row| Origin::Committed(rows.commits.get(row)))?;
-            add(&mut visible, &rows.batch, seen, left)?;
+            add(&mut visible, (&rows.batch, &mut findings), seen, left)?;
         }
         for (transaction, stage) in &self.stages {
             let outcome = outcome(*transaction);
@@ -414,11 +444,14 @@ impl Contents {
                 let is_seen = view.sees_stage(*transaction, staged.command, outcome);
                 is_seen.then_some(Origin::Stage(*transaction, staged.command, commit))
             };
-            for staged in self.look_ups.find((Some(*transaction), stage), reading, origin, &mut visible)? {
+            let unsearched = self.look_ups.find((Some(*transaction), stage), reading, origin, &mut found)?;
+            visible.extend(found.drain(..).map(at_any_time));
+            for staged in unsearched {
                 let Some(origin) = origin(staged, 0) else { continue };
                 let mut findings = staged.findings.borrow_mut();
                 if findings.may_match(&staged.batch, bounds) {
-                    add(&mut visible, &staged.batch, None, findings.left(&staged.batch, reading, |_| origin)?)?;
+                    let left = findings.left(&staged.batch, reading, |_| origin)?;
+                    add(&mut visible, (&staged.batch, &mut findings), None, left)?;
                 }
             }
         }
@@ -428,6 +461,11 @@ impl Contents {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.committed.is_empty() && self.stages.is_empty()
+    }
+
+    /// All batches, whoever sees their rows.
+    pub fn batches(&self) -> impl Iterator<Item = &RecordBatch> {
+        self.committed.iter().map(|rows| &rows.batch).chain(self.stages.values().flatten().map(|rows| &rows.batch))
     }
 
     fn take_stage(&mut self, transaction: TransactionId) -> Vec<StagedRows> {

@@ -27,11 +27,7 @@ const SLICE: Duration = Duration::from_micros(250);
 /// The same limit while somebody waits for a write. A write needs about six such polls: its record, the write and the
 /// sync of the log, and the same again for the decision.
 const SLICE_BESIDE_WRITES: Duration = Duration::from_micros(100);
-/// Length of a reading task's pause while writes arrive, as a multiple of its last slice: the sender of the writes
-/// needs the core, too.
-const RESTS: u32 = 2;
-/// Longest pause between two writes that still counts as continuous writing.
-const LULL: Duration = Duration::from_millis(10);
+
 /// A sleep that has ended by the executor's next poll.
 const TURN: Duration = Duration::from_micros(1);
 
@@ -40,8 +36,7 @@ thread_local! {
     static SLICE_START: Cell<Option<Instant>> = const { Cell::new(None) };
     /// Writes of this shard that somebody waits for.
     static WRITES: Cell<usize> = const { Cell::new(0) };
-    /// When the last awaited write was answered.
-    static LAST_WRITE: Cell<Option<Instant>> = const { Cell::new(None) };
+
 }
 
 /// A write that somebody waits for. While it exists, long work of this shard yields more often.
@@ -58,7 +53,6 @@ impl Awaited {
 impl Drop for Awaited {
     fn drop(&mut self) {
         WRITES.set(WRITES.get() - 1);
-        LAST_WRITE.set(Some(Instant::now()));
     }
 }
 
@@ -75,18 +69,6 @@ pub fn begin() {
 /// Yields to other tasks, and lets the executor notice finished I/O, once long work has used up its slice. Call it
 /// about every 100 us: within a slice it only reads the clock.
 pub async fn breathe() {
-    breathe_for(|_| TURN).await;
-}
-
-/// [`breathe`] for work that only reads: while writes come, it takes a third of the time.
-pub async fn breathe_reading() {
-    let is_beside_writes = || is_awaited() || LAST_WRITE.get().is_some_and(|last| last.elapsed() < LULL);
-    // A slice may have begun before this work did, so no more than `SLICE` of it counts.
-    breathe_for(|slice| if is_beside_writes() { slice.min(SLICE) * RESTS } else { TURN }).await;
-}
-
-/// `rest` gets the length of the slice and returns how long to sleep.
-async fn breathe_for(rest: impl FnOnce(Duration) -> Duration) {
     if executor::is_simulated() {
         return executor::pause().await;
     }
@@ -100,7 +82,7 @@ async fn breathe_for(rest: impl FnOnce(Duration) -> Duration) {
     std::thread::yield_now();
     // A timer instead of a plain yield: after a yield the executor would run the next ready task without a poll of its
     // rings. All long work of this thread pauses here until that poll, since a new slice begins only after the sleep.
-    sleep_past_poll(rest(slice)).await;
+    sleep_past_poll(TURN).await;
     if SLICE_START.get() == Some(start) {
         begin();
     }

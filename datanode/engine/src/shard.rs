@@ -54,6 +54,7 @@ mod piece;
 mod stream;
 
 mod key_search;
+mod series_survey;
 mod sorted;
 mod unread;
 
@@ -96,7 +97,7 @@ use crate::scan::Scan;
 use crate::wal::Wal;
 
 pub use self::arbitrary::{log_arbitrary, manifest_arbitrary};
-pub use self::budget::ScanMemory;
+pub use self::budget::{Permit, ScanMemory};
 pub use self::capture::{Capture, ChunkForm, ImageFacts, SegmentBytes};
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};
 pub use self::copy::{ChunkCopy, CopyPart};
@@ -300,6 +301,14 @@ impl<D: Disk> Shard<D> {
         SortedStream::new(self.inner(), scan, parts)
     }
 
+    /// Rows in the chunk's segments, whether a reader sees them or not.
+    #[must_use]
+    pub fn stored_rows(&self, chunk: ChunkId) -> u64 {
+        self.inner()
+            .chunk(chunk)
+            .map_or(0, |chunk| chunk.state.borrow().segments.iter().map(|segment| segment.stored.rows).sum())
+    }
+
     /// Memory account of one scan, shared by all streams that it reads.
     #[must_use]
     pub fn scan_memory(&self) -> Rc<ScanMemory> {
@@ -328,7 +337,7 @@ impl<D: Disk> Shard<D> {
         let chunk = self.inner().chunk(chunk)?;
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
-        let staged = state.replica.state().stages.values().filter_map(|stage| stage.time);
+        let staged = state.replica.state().stages.values().flat_map(|stage| stage.times.ranges());
         Ok(state.replica.state().invalidations.since(since).chain(staged).collect())
     }
 

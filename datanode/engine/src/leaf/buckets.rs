@@ -19,11 +19,11 @@ use super::predicate::SeriesPredicate;
 use super::ranges::RowRanges;
 use super::row_group::{Loaded, RowGroupScan};
 use super::runs::Runs;
-use super::within::within;
+use super::series_filter::SelectedSeries;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
-use crate::pace::breathe_reading;
-use crate::scan::{Bound, Buckets, Grid, Measure, Value};
+use crate::pace::breathe;
+use crate::scan::{Buckets, Grid, Measure, Value};
 
 /// Whether a search may use this many bytes in total. A row group for whose groups there is no memory is returned as
 /// rows, and their reader accounts for its own memory.
@@ -82,7 +82,7 @@ impl BucketSearch {
             self.add_run(ids[*run], range, times, read);
             if added > 4096 {
                 added = 0;
-                breathe_reading().await;
+                breathe().await;
             }
         }
     }
@@ -173,10 +173,9 @@ struct Shape<'a> {
     segment_by: Vec<&'a Column>,
     /// Positions of the key's columns in `segment_by`.
     key: Vec<usize>,
-    /// Positions of the predicate's columns in `segment_by`.
-    judged: Vec<usize>,
+
     time: &'a Column,
-    by_series: Vec<(usize, &'a Column, &'a Bound)>,
+
     /// Wanted times, both ends included.
     times: (i64, i64),
     grid: Option<Grid>,
@@ -214,12 +213,23 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         };
         let mut loaded = Loaded::default();
         let runs = self.runs(&mut loaded).await?;
-        let Some(chosen) = choose(&shape, search.predicate.as_ref(), &runs) else { return Ok(None) };
-        let keys: Vec<ArrayRef> = shape.key.iter().map(|position| ArrayRef::clone(runs.keys(*position))).collect();
-        if !search.has_room(&keys, runs.len(), self.row_count(), times) {
+        let SelectedSeries { bits: chosen, meets_bounds: true, meets_predicates: true } =
+            self.select_series(&runs, search.predicate.as_slice()).await?
+        else {
+            return Ok(None);
+        };
+        let count = chosen.count_set_bits();
+        if count == 0 {
+            return Ok(Some(Decoded { rows: 0, bytes_read: loaded.bytes_read }));
+        }
+        let keys = runs.selected_keys(&shape.key, &chosen).map_err(flaw)?;
+        if !search.has_room(&keys, count, self.row_count(), times) {
             return Ok(None);
         }
-        let ids = search.groups.borrow_mut().keys(&keys, runs.len()).map_err(flaw)?;
+        let mut ids = vec![0; runs.len()];
+        for (run, id) in chosen.set_indices().zip(search.groups.borrow_mut().keys(&keys, count).map_err(flaw)?) {
+            ids[run] = id;
+        }
         let series = Chosen { runs: &runs, chosen: &chosen, ids: &ids };
         let (first, rest) = search.nearest(times);
         let Some(mut rows) = self.add_times(search, &shape, &series, first, &mut loaded).await? else {
@@ -243,7 +253,10 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         times: (i64, i64),
         loaded: &mut Loaded,
     ) -> Result<Option<usize>, EngineError> {
-        let parts = self.parts(shape, series, times).await?;
+        let mut parts = self.parts(shape, series, times, loaded).await?;
+        if let Some(hidden) = &self.hidden {
+            parts.rows = runs_within(parts.rows, &RowRanges::all_except(self.row_count(), hidden));
+        }
         let Some(rows) = self.measured_rows(shape, &parts.rows, loaded).await? else { return Ok(None) };
         if let Some(known) = &parts.known {
             for (run, pieces) in parts.pieces {
@@ -255,12 +268,18 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// Splits the chosen series into pieces that answer for their rows, and rows that must be read.
-    async fn parts(&self, shape: &Shape<'_>, series: &Chosen<'_>, times: (i64, i64)) -> Result<Parts, EngineError> {
+    async fn parts(
+        &self,
+        shape: &Shape<'_>,
+        series: &Chosen<'_>,
+        times: (i64, i64),
+        loaded: &mut Loaded,
+    ) -> Result<Parts, EngineError> {
         let mut parts = Parts::default();
         let Chosen { runs, chosen, .. } = *series;
         let series = || chosen.set_indices().map(|run| (run, runs.range(run)));
-        if chosen.count_set_bits() == 0 {
-            return Ok(parts);
+        if let Some(rows) = self.rows_in_tail(shape.time, times, &runs.rows_of(chosen), loaded).await? {
+            return Ok(Parts { rows: runs_within(series(), &rows), ..parts });
         }
         let Some(known) = self.known_pieces(shape).await? else {
             parts.rows.extend(series());
@@ -297,7 +316,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             .iter()
             .map(|(measure, column)| (*measure, column.and_then(|_| columns.next().flatten())))
             .collect();
-        KnownPieces::new(pieces, &times, &measured)
+        KnownPieces::new(pieces, &times, &measured, self.hidden.as_deref())
     }
 
     /// Reads the measured columns of the given rows, which must ascend. `None`: a row has no time.
@@ -314,18 +333,17 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             }
         }
         let ranges: RowRanges = rows.iter().map(|(_, rows)| rows.clone()).collect();
-        let read = self.reader.read_columns(self.row_group, &columns, ranges.as_slice(), &breathe_reading).await?;
-        loaded.bytes_read += read.bytes_read;
+        let read = self.read_rows(&columns, &ranges, loaded).await?;
         let place = |column: &Column| columns.iter().position(|known| known.id == column.id);
-        let arrays = shape.measures.iter().map(|(_, column)| read.arrays.get(place((*column)?)?));
-        Measured::of_rows(&read.arrays[0], arrays)
+        let arrays = shape.measures.iter().map(|(_, column)| read.get(place((*column)?)?));
+        Measured::of_rows(&read[0], arrays)
     }
 
-    /// How the search aggregates this row group. `None`: the rows are not all visible, the bounds select other rows
+    /// How the search aggregates this row group. `None`: some commits are not visible, the bounds select other rows
     /// than whole series and times, or the segment is not sorted by the grouping columns.
     fn shape(&self, search: &BucketSearch) -> Option<Shape<'_>> {
         // R30.
-        if !self.is_all_seen() {
+        if !self.is_all_committed() {
             return None;
         }
         let column = |position: usize| self.schema.columns.get(position);
@@ -335,9 +353,10 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             segment_by.iter().position(|column| column.id == id)
         };
         let key = search.buckets.key.iter().map(place).collect::<Option<_>>()?;
-        let judged =
-            search.predicate.iter().flat_map(|predicate| &predicate.columns).map(place).collect::<Option<_>>()?;
-        let (mut by_series, mut times) = (Vec::new(), (i64::MIN, i64::MAX));
+        if search.predicate.iter().flat_map(|predicate| &predicate.columns).any(|column| place(column).is_none()) {
+            return None;
+        }
+        let mut times = (i64::MIN, i64::MAX);
         for bound in self.open_bounds() {
             if bound.column == search.buckets.time {
                 let end = |end: &Option<Value>, open| match end {
@@ -347,7 +366,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 };
                 times = (times.0.max(end(&bound.min, i64::MIN)?), times.1.min(end(&bound.max, i64::MAX)?));
             } else {
-                by_series.push((place(&bound.column)?, column(bound.column)?, bound));
+                place(&bound.column)?;
             }
         }
         let measure = |measure: &Measure| match measure.column() {
@@ -359,9 +378,17 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         };
         let measures = search.buckets.measures.iter().map(measure).collect::<Option<_>>()?;
         let (time, grid) = (column(search.buckets.time)?, search.buckets.grid);
-        Some(Shape { key, judged, time, by_series, times, segment_by, grid, measures })
+        Some(Shape { key, time, times, segment_by, grid, measures })
             .filter(|shape| shape.segment_by.iter().all(|known| known.id != time.id))
     }
+}
+
+/// The parts of some runs' rows that lie within `wanted`.
+fn runs_within(
+    runs: impl IntoIterator<Item = (usize, Range<usize>)>,
+    wanted: &RowRanges,
+) -> Vec<(usize, Range<usize>)> {
+    runs.into_iter().flat_map(|(run, rows)| wanted.within(rows).map(move |rows| (run, rows))).collect()
 }
 
 /// Whether the grid has a bucket for every time from the least to the greatest. Infinite times have buckets of their
@@ -371,24 +398,6 @@ fn has_buckets(grid: Option<Grid>, least: i64, greatest: i64) -> bool {
     let start = |time| bucket_start(time, grid.width, grid.origin);
     let is_finite = least != i64::MIN && greatest != i64::MAX;
     is_finite && start(least).is_some() && start(greatest).is_some_and(|start| start.checked_add(grid.width).is_some())
-}
-
-/// The wanted runs; `None`: not all runs can be judged.
-fn choose(shape: &Shape<'_>, predicate: Option<&SeriesPredicate>, runs: &Runs) -> Option<BooleanBuffer> {
-    let mut chosen = BooleanBuffer::new_set(runs.len());
-    for (position, column, bound) in &shape.by_series {
-        let found = within(runs.keys(*position), &column.sql_type, bound);
-        if !found.is_exact {
-            return None;
-        }
-        chosen = &chosen & &found.rows;
-    }
-    if let Some(predicate) = predicate {
-        let columns: Vec<ArrayRef> =
-            shape.judged.iter().map(|position| ArrayRef::clone(runs.keys(*position))).collect();
-        chosen = &chosen & &(predicate.test)(&columns).filter(|judged| judged.len() == runs.len())?;
-    }
-    Some(chosen)
 }
 
 /// Rows of the range that may lie between two times; exactly those if the times ascend.
@@ -402,19 +411,24 @@ fn within_times(times: &[i64], range: Range<usize>, (low, high): (i64, i64)) -> 
     start..end.max(start)
 }
 
-/// End of the rows from `from` on that lie in the same bucket. Times mostly ascend and buckets mostly have equal
+/// End of the rows from `from` on that lie in the same bucket. Buckets mostly have equal
 /// numbers of rows, so `guess`, the size of the previous bucket, is tried first.
 fn end_of(times: &[i64], from: usize, end: usize, guess: usize, (first, last): (i64, i64)) -> usize {
     let within = &times[from..end];
     let is_in = |time: &i64| (first..=last).contains(time);
     if let Some(candidates) = within.get(..guess)
-        && candidates.is_sorted()
-        && candidates.last().is_some_and(is_in)
         && within.get(guess).is_none_or(|time| !is_in(time))
+        && candidates.last().is_some_and(is_in)
+        && are_all_within(candidates, first, last)
     {
         return from + guess;
     }
     from + within.iter().position(|time| !is_in(time)).unwrap_or(within.len())
+}
+
+/// Whether all times surely lie in a range with both ends. Sign bits replace comparisons, so that the loop is vectorised.
+fn are_all_within(times: &[i64], first: i64, last: i64) -> bool {
+    times.iter().fold(0, |signs, time| signs | time.wrapping_sub(first) | last.wrapping_sub(*time)) >= 0
 }
 
 #[cfg(test)]

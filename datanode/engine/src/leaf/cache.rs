@@ -1,6 +1,6 @@
-//! Cache of small results from row groups: series directories, and the columns of the rows at the ends of series (the
-//! last-value cache). Segments never change, so no entry is ever out of date. The reader checks whether the rows are
-//! visible (R30). The cache is bounded in bytes; the least recently used entries are evicted.
+//! Cache of small results from row groups: series directories, label indexes, tails, and the rows at the ends of series
+//! (the last-value cache). Segments never change, so no entry is ever out of date. The reader checks whether the rows
+//! are visible (R30). The cache is bounded in bytes; the least recently used entries are evicted.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -11,6 +11,8 @@ use meridian_proto::ColumnId;
 use meridian_proto::schema::Column;
 
 use super::key_directory::KeyDirectory;
+use super::label_index::LabelIndex;
+use super::ranges::RowRanges;
 use super::runs::Runs;
 use crate::disk::DiskFile;
 use crate::keys::combined;
@@ -29,6 +31,9 @@ enum Piece {
     Ends(Ends),
     /// A key directory, by the hash of its columns.
     Keys(u64),
+    /// A label index, by the position of its column in the directory.
+    Labels(usize),
+    Tail,
 }
 
 impl Piece {
@@ -42,6 +47,22 @@ enum Held {
     Runs(Rc<Runs>),
     Ends(Rc<EndRows>),
     Keys(Rc<KeyDirectory>),
+    Labels(Rc<LabelIndex>),
+    Tail(Rc<Tail>),
+}
+
+/// All rows of a row group from some time on, decoded.
+#[derive(Clone)]
+pub(super) struct Tail {
+    pub since: i64,
+    pub rows: RowRanges,
+    pub columns: Vec<(ColumnId, ArrayRef)>,
+}
+
+impl Tail {
+    pub fn column(&self, column: &Column) -> Option<&ArrayRef> {
+        cached_column(&self.columns, column)
+    }
 }
 
 /// Rows at the ends of a row group's series. One entry has all of their columns: twenty look-ups would cost more than
@@ -61,8 +82,7 @@ impl EndRows {
 
     /// `None` if the column was not read, or was read as another type.
     pub fn column(&self, column: &Column) -> Option<&ArrayRef> {
-        let (_, array) = self.columns.iter().find(|(id, _)| *id == column.id)?;
-        (*array.data_type() == column.sql_type.arrow()).then_some(array)
+        cached_column(&self.columns, column)
     }
 
     pub fn with_columns(&self, added: Vec<(ColumnId, ArrayRef)>) -> Self {
@@ -111,14 +131,14 @@ impl<F: DiskFile> LeafCache<F> {
     pub(super) fn runs(&self, reader: &Rc<SegmentReader<F>>, row_group: usize) -> Option<Rc<Runs>> {
         match self.get(reader, row_group, Piece::Runs)? {
             Held::Runs(runs) => Some(runs),
-            Held::Ends(_) | Held::Keys(_) => None,
+            _ => None,
         }
     }
 
     pub(super) fn ends(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, ends: Ends) -> Option<Rc<EndRows>> {
         match self.get(reader, row_group, Piece::Ends(ends))? {
             Held::Ends(rows) => Some(rows),
-            Held::Runs(_) | Held::Keys(_) => None,
+            _ => None,
         }
     }
 
@@ -132,6 +152,46 @@ impl<F: DiskFile> LeafCache<F> {
             Held::Keys(keys) if keys.columns == columns => Some(keys),
             _ => None,
         }
+    }
+
+    pub(super) fn labels(
+        &self,
+        reader: &Rc<SegmentReader<F>>,
+        row_group: usize,
+        position: usize,
+    ) -> Option<Rc<LabelIndex>> {
+        match self.get(reader, row_group, Piece::Labels(position))? {
+            Held::Labels(index) => Some(index),
+            _ => None,
+        }
+    }
+
+    pub(super) fn tail(&self, reader: &Rc<SegmentReader<F>>, row_group: usize) -> Option<Rc<Tail>> {
+        match self.get(reader, row_group, Piece::Tail)? {
+            Held::Tail(tail) => Some(tail),
+            _ => None,
+        }
+    }
+
+    pub(super) fn put_labels(
+        &self,
+        reader: &Rc<SegmentReader<F>>,
+        row_group: usize,
+        position: usize,
+        index: &Rc<LabelIndex>,
+    ) {
+        self.put(reader, row_group, Piece::Labels(position), Held::Labels(Rc::clone(index)), index.memory_bytes());
+    }
+
+    pub(super) fn put_tail(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, tail: &Rc<Tail>) {
+        let values: usize = tail.columns.iter().map(|(_, array)| array.get_array_memory_size()).sum();
+        self.put(
+            reader,
+            row_group,
+            Piece::Tail,
+            Held::Tail(Rc::clone(tail)),
+            values + size_of_val(tail.rows.as_slice()),
+        );
     }
 
     pub(super) fn put_keys(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, keys: &Rc<KeyDirectory>) {
@@ -175,7 +235,7 @@ impl<F: DiskFile> LeafCache<F> {
     }
 
     /// Evicts entries until a quarter of the cache is free, so that evictions are rare. Entries of closed segments are
-    /// evicted first.
+    /// evicted first, and then tails: those of wide rows would displace all directories.
     fn evict(&self) {
         let mut entries = self.entries.borrow_mut();
         let mut bytes = self.bytes.get();
@@ -185,7 +245,7 @@ impl<F: DiskFile> LeafCache<F> {
             is_live
         });
         let mut by_use: Vec<(u64, Key)> = entries.iter().map(|(key, entry)| (entry.used, *key)).collect();
-        by_use.sort_unstable_by_key(|(used, _)| *used);
+        by_use.sort_unstable_by_key(|(used, (.., piece))| (*piece != Piece::Tail, *used));
         for (_, key) in by_use {
             if bytes <= self.bytes_max / 4 * 3 {
                 break;
@@ -198,4 +258,9 @@ impl<F: DiskFile> LeafCache<F> {
 
 fn key<F: DiskFile>(reader: &Rc<SegmentReader<F>>, row_group: usize, piece: Piece) -> Key {
     (Rc::as_ptr(reader).addr(), row_group, piece)
+}
+
+fn cached_column<'a>(columns: &'a [(ColumnId, ArrayRef)], column: &Column) -> Option<&'a ArrayRef> {
+    let (_, array) = columns.iter().find(|(id, _)| *id == column.id)?;
+    (*array.data_type() == column.sql_type.arrow()).then_some(array)
 }

@@ -1,6 +1,6 @@
 //! The groups of an aggregation: a table to which ranges of rows are added.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use arrow::datatypes::{DataType, i256};
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 
+use super::hasher::FastMap;
 use super::measured::{Measured, Values};
 use crate::scan::{Measure, Top};
 
@@ -29,7 +30,7 @@ pub(super) const SUM_OF_INTEGERS: DataType = DataType::Decimal128(38, 0);
 pub(super) struct Groups {
     measures: Vec<Measure>,
     converter: Option<RowConverter>,
-    ids: HashMap<Box<[u8]>, u32>,
+    ids: FastMap<Box<[u8]>, u32>,
     /// Bytes of all keys.
     key_bytes: usize,
     /// Slots of each key.
@@ -58,7 +59,7 @@ pub struct GroupStates {
 struct Places {
     /// Bucket of the last look-up, and its slot.
     last: Option<(i64, u32)>,
-    slots: HashMap<i64, u32>,
+    slots: FastMap<i64, u32>,
 }
 
 /// Values of one measure, by slot.
@@ -94,7 +95,7 @@ impl Groups {
         Self {
             measures: measures.to_vec(),
             converter: None,
-            ids: HashMap::new(),
+            ids: FastMap::default(),
             key_bytes: 0,
             places: Vec::new(),
             keys: Vec::new(),
@@ -166,7 +167,13 @@ impl Groups {
             return slot as usize;
         }
         let next = self.keys.len() as u32;
-        let slot = *places.slots.entry(start).or_insert(next);
+        // A key with a single bucket needs no table.
+        let slot = places.last.map_or(next, |last| {
+            if places.slots.is_empty() {
+                places.slots.insert(last.0, last.1);
+            }
+            *places.slots.entry(start).or_insert(next)
+        });
         places.last = Some((start, slot));
         if slot == next {
             self.keys.push(key);

@@ -40,10 +40,11 @@ impl KnownPieces {
         pieces: Rc<Pieces>,
         times: &PieceColumn,
         measures: &[(Measure, Option<Rc<PieceColumn>>)],
+        deleted: Option<&[u32]>,
     ) -> Result<Option<Self>, EngineError> {
         let (Some(firsts), Some(lasts)) = (integers(&times.mins), integers(&times.maxs)) else { return Ok(None) };
         let mut values = Vec::with_capacity(measures.len());
-        let mut known: Option<BooleanBuffer> = None;
+        let mut known = deleted.map(|deleted| intact(&pieces, deleted));
         let mut are_measured = true;
         for (measure, column) in measures {
             let found = values_of(*measure, column.as_deref(), times)?;
@@ -91,8 +92,8 @@ impl KnownPieces {
         if last < low || first > high {
             return Use::Nothing;
         }
-        let start = |time, grid: Grid| bucket_start(time, grid.width, grid.origin);
-        let is_one_bucket = grid.is_none_or(|grid| start(first, grid) == start(last, grid));
+        let is_one_bucket =
+            grid.is_none_or(|grid| bucket_start(last, grid.width, grid.origin).is_some_and(|start| start <= first));
         let is_known = self.measured.is_some() && self.known.as_ref().is_none_or(|known| known.value(piece));
         if low <= first && last <= high && is_one_bucket && is_known { Use::Whole } else { Use::Rows }
     }
@@ -115,4 +116,14 @@ fn values_of(
         _ => None,
     };
     array.map(Values::of).transpose()
+}
+
+/// The pieces without a deleted row (R30).
+fn intact(pieces: &Pieces, deleted: &[u32]) -> BooleanBuffer {
+    BooleanBuffer::collect_bool(pieces.len(), |piece| {
+        let rows = pieces.rows_of(piece);
+        deleted
+            .get(deleted.partition_point(|row| (*row as usize) < rows.start))
+            .is_none_or(|row| *row as usize >= rows.end)
+    })
 }

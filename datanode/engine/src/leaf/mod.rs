@@ -7,9 +7,11 @@ use std::rc::Rc;
 use crate::scan::Series;
 use crate::statistics::Fact;
 
+mod hasher;
 mod ranges;
 mod runs;
 mod key_directory;
+mod label_index;
 mod newest;
 mod predicate;
 mod within;
@@ -19,7 +21,10 @@ mod measured;
 
 mod groups;
 mod known_pieces;
+mod encoded_rows;
 mod row_group;
+mod series_filter;
+mod tails;
 
 mod buckets;
 mod key_rows;
@@ -27,6 +32,7 @@ mod strips;
 
 pub use buckets::{BucketSearch, GroupMemory};
 pub use cache::{LEAF_CACHE_BYTES_MAX, LeafCache};
+pub use encoded_rows::EncodedRows;
 pub use groups::GroupStates;
 pub(crate) use newest::Newest;
 pub use predicate::{SeriesPredicate, SeriesTest};
@@ -57,12 +63,14 @@ impl Default for Want {
 /// State of a search over one or several chunks, best searched from the newest to the oldest.
 pub struct SeriesSearch {
     pub series: Series,
+    /// Conditions on the key.
+    pub(crate) predicates: Vec<SeriesPredicate>,
     pub(crate) newest: RefCell<Newest>,
 }
 
 impl SeriesSearch {
     #[must_use]
-    pub fn new(series: Series) -> Rc<Self> {
-        Rc::new(Self { series, newest: RefCell::default() })
+    pub fn new(series: Series, predicates: Vec<SeriesPredicate>) -> Rc<Self> {
+        Rc::new(Self { series, predicates, newest: RefCell::default() })
     }
 }

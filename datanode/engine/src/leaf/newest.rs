@@ -1,10 +1,10 @@
 //! The newest time of each series that a search for last points has found, so that older row groups need not be read.
 
-use std::collections::HashMap;
-
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::Int64Type;
 use arrow::row::{RowConverter, Rows, SortField};
+
+use super::hasher::FastMap;
 
 /// Most series that are remembered: 1 Mi of 60 bytes each are 60 MiB, for the length of one query. Further series are
 /// read.
@@ -14,7 +14,7 @@ const SERIES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub struct Newest {
     converter: Option<RowConverter>,
-    times: HashMap<Box<[u8]>, i64>,
+    times: FastMap<Box<[u8]>, i64>,
 }
 
 impl Newest {

@@ -2,17 +2,24 @@
 
 use std::cell::Cell;
 
-use arrow::array::ArrayRef;
+use arrow::array::{ArrayRef, BooleanBufferBuilder};
 use arrow::buffer::BooleanBuffer;
+use meridian_proto::labels::LabelMatcher;
+
+use crate::pace::breathe;
 
 /// Share of the rows up to which a condition pays for its second test, and for reading the other columns in pieces.
 pub(super) const PASSING_SHARE_MAX: f64 = 1.0 / 3.0;
+/// Rows that a predicate tests without a pause.
+const TESTED_ROWS_MAX: usize = 4096;
 
 /// Selects series if its columns are constant within each of them, and else rows.
 pub struct SeriesPredicate {
     /// Positions in the table's schema.
     pub columns: Vec<usize>,
     pub test: SeriesTest,
+    /// Labels that every passing series has.
+    pub(super) labels: Vec<LabelMatcher>,
     /// The rows that were tried so far, and those that passed.
     counts: Cell<(usize, usize)>,
 }
@@ -23,7 +30,25 @@ pub type SeriesTest = Box<dyn Fn(&[ArrayRef]) -> Option<BooleanBuffer>>;
 impl SeriesPredicate {
     #[must_use]
     pub fn new(columns: Vec<usize>, test: SeriesTest) -> Self {
-        Self { columns, test, counts: Cell::default() }
+        Self { columns, test, labels: Vec::new(), counts: Cell::default() }
+    }
+
+    #[must_use]
+    pub fn with_labels(self, labels: Vec<LabelMatcher>) -> Self {
+        Self { labels, ..self }
+    }
+
+    /// The answers of the test, with pauses for the shard's other work.
+    pub(super) async fn test_in_steps(&self, columns: &[ArrayRef]) -> Option<BooleanBuffer> {
+        let rows = columns.first()?.len();
+        let mut answers = BooleanBufferBuilder::new(rows);
+        for start in (0..rows).step_by(TESTED_ROWS_MAX) {
+            let step: Vec<_> =
+                columns.iter().map(|column| column.slice(start, TESTED_ROWS_MAX.min(rows - start))).collect();
+            answers.append_buffer(&(self.test)(&step)?);
+            breathe().await;
+        }
+        (answers.len() == rows).then(|| answers.finish())
     }
 
     /// The share of the tried rows that passed; 0 before the first.

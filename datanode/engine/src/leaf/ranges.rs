@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use arrow::array::BooleanBufferBuilder;
 use arrow::buffer::BooleanBuffer;
 
 /// Ranges that ascend, are not empty and do not touch.
@@ -41,6 +42,39 @@ impl RowRanges {
             Some([only]) => only.start.max(range.start)..only.end.min(range.end),
             _ => range.start..range.start,
         }
+    }
+
+    /// The parts of these rows that lie within `range`.
+    pub fn within(&self, range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+        let (Range { start, end }, from) = (range.clone(), self.0.partition_point(|rows| rows.end <= range.start));
+        self.0[from..]
+            .iter()
+            .take_while(move |rows| rows.start < end)
+            .map(move |rows| rows.start.max(start)..rows.end.min(end))
+    }
+
+    /// All of so many rows except some, which are sorted.
+    #[must_use]
+    pub fn all_except(rows: usize, missing: &[u32]) -> Self {
+        let starts = [0].into_iter().chain(missing.iter().map(|row| *row as usize + 1));
+        let ends = missing.iter().map(|row| rows.min(*row as usize)).chain([rows]);
+        starts.zip(ends).map(|(start, end)| start..end).collect()
+    }
+
+    /// One bit for each of these rows: whether `other` has it.
+    #[must_use]
+    pub fn bits_of(&self, other: &Self) -> BooleanBuffer {
+        let mut bits = BooleanBufferBuilder::new(self.count());
+        for range in &self.0 {
+            let mut next = range.start;
+            for shared in other.within(range.clone()) {
+                bits.append_n(shared.start - next, false);
+                bits.append_n(shared.len(), true);
+                next = shared.end;
+            }
+            bits.append_n(range.end - next, false);
+        }
+        bits.finish()
     }
 
     pub fn rows(&self) -> impl Iterator<Item = usize> {

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
 
-use arrow::array::BooleanBufferBuilder;
+use arrow::array::AsArray;
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_empty_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{filter, take};
@@ -15,6 +15,7 @@ use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, Ts};
 
 use super::cache::{EndRows, LeafCache};
+use super::encoded_rows::EncodedRows;
 use super::newest::Newest;
 use super::predicate::PASSING_SHARE_MAX;
 use super::predicate::SeriesPredicate;
@@ -24,12 +25,9 @@ use super::within::within;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
 use crate::index::{Sought, hashes_of};
-use crate::pace::breathe_reading;
+use crate::pace::breathe;
 use crate::scan::{Bound, Ends, Series, Value};
 use crate::segment::{RowGroupRows, SegmentReader};
-
-/// Rows that a predicate tests without a pause.
-const TESTED_ROWS_MAX: usize = 4096;
 
 pub struct RowGroupScan<'a, F: DiskFile> {
     pub reader: &'a Rc<SegmentReader<F>>,
@@ -102,11 +100,12 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     pub(super) fn is_all_seen(&self) -> bool {
-        let commits = self.reader.row_group(self.row_group).commits;
-        self.hidden.is_none() && self.is_all_committed(commits)
+        self.hidden.is_none() && self.is_all_committed()
     }
 
-    fn is_all_committed(&self, commits: Option<(Ts, Ts)>) -> bool {
+    /// Whether the reader sees all rows but the deleted ones.
+    pub(super) fn is_all_committed(&self) -> bool {
+        let commits = self.reader.row_group(self.row_group).commits;
         self.seen_upto.is_none_or(|upto| commits.is_none_or(|(_, max)| max <= upto))
     }
 
@@ -161,7 +160,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             let batch = RecordBatch::new_empty(self.schema.arrow());
             return Ok(Some(RowGroupRows { batch, commits: None, bytes_read }));
         }
-        let read = self.reader.read_ranges(self.row_group, &self.schema.columns, rows.as_slice(), &breathe_reading);
+        let read = self.reader.read_ranges(self.row_group, &self.schema.columns, rows.as_slice(), &breathe);
         read.await.map(|read| Some(RowGroupRows { bytes_read: read.bytes_read + bytes_read, ..read }))
     }
 
@@ -185,17 +184,9 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             None => None,
         };
         if let Some(runs) = runs.as_ref().filter(|_| tells_series) {
-            for (predicate, positions) in judges {
-                let keys: Vec<ArrayRef> = positions.iter().map(|at| ArrayRef::clone(runs.keys(*at))).collect();
-                if let Some(judged) = (predicate.test)(&keys).filter(|judged| judged.len() == runs.len()) {
-                    rows = rows.and(&runs.rows_of(&judged));
-                }
-            }
-            for (position, column, bound) in by_series {
-                let found = within(runs.keys(position), &column.sql_type, bound);
-                is_exact &= found.is_exact;
-                rows = rows.and(&runs.rows_of(&found.rows));
-            }
+            let selected = self.select_series(runs, predicates).await?;
+            is_exact = selected.meets_bounds;
+            rows = rows.and(&runs.rows_of(&selected.bits));
         }
         let mut left =
             Narrowed { rows, columns: Loaded { bytes_read: loaded.bytes_read, ..Loaded::default() }, is_exact };
@@ -214,6 +205,32 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         };
         let places = |of: &SeriesPredicate| of.columns.iter().map(place).collect::<Option<Vec<_>>>();
         predicates.iter().filter_map(|predicate| Some((predicate, places(predicate)?))).collect()
+    }
+
+    /// The row group for another thread; `None` if directories or commit timestamps select its rows.
+    pub async fn encoded(
+        &self,
+        columns: &[Column],
+        predicates: &[SeriesPredicate],
+    ) -> Result<Option<EncodedRows>, EngineError> {
+        let open = self.open_bounds();
+        let (by_series, by_row) = self.split_bounds(&open);
+        let (by_time, by_row) = self.split_time_bounds(by_row.into_iter());
+        if !self.is_all_committed()
+            || !by_series.is_empty()
+            || !by_time.is_empty()
+            || !self.judges(predicates).is_empty()
+        {
+            return Ok(None);
+        }
+        let placed = |(bounded, bound): ColumnBound<'_>| {
+            Some(Bound { column: columns.iter().position(|column| column.id == bounded.id)?, ..bound.clone() })
+        };
+        Ok(Some(EncodedRows {
+            pages: self.reader.copy_pages(self.row_group, columns).await?,
+            rows: RowRanges::all_except(self.row_count(), self.hidden.as_deref().unwrap_or_default()),
+            bounds: by_row.into_iter().filter_map(placed).collect(),
+        }))
     }
 
     /// Columns whose pages [`Self::rows`] reads first. The others are read only after bounds have narrowed the rows.
@@ -236,8 +253,12 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     ) -> Result<Vec<(&'b Column, &'b Bound)>, EngineError> {
         let (by_time, others) = self.split_time_bounds(bounds.iter().copied());
         let Some((column, _)) = by_time.first().copied().filter(|_| !left.rows.is_empty()) else { return Ok(bounds) };
-        let Some(pieces) = self.reader.pieces(self.row_group).await? else { return Ok(bounds) };
         let (low, high) = time_range(&by_time);
+        if let Some(rows) = self.rows_in_tail(column, (low, high), &left.rows, &mut left.columns).await? {
+            left.rows = rows;
+            return Ok(others);
+        }
+        let Some(pieces) = self.reader.pieces(self.row_group).await? else { return Ok(bounds) };
         let (mut inside, mut cut) = (RowRanges::default(), RowRanges::default());
         for (piece, first) in pieces.buckets.iter().enumerate() {
             let last = first + (pieces.width_us - 1);
@@ -250,7 +271,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let (inside, mut cut) = (left.rows.and(&inside), left.rows.and(&cut));
         if !cut.is_empty() {
             let columns = std::slice::from_ref(column);
-            let read = self.reader.read_columns(self.row_group, columns, cut.as_slice(), &breathe_reading).await?;
+            let read = self.reader.read_columns(self.row_group, columns, cut.as_slice(), &breathe).await?;
             left.columns.bytes_read += read.bytes_read;
             let mut wanted = BooleanBuffer::new_set(cut.count());
             for (column, bound) in by_time {
@@ -272,8 +293,12 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         if by_time.is_empty() {
             return Ok(None);
         }
+        self.blocks_in_time(time_range(&by_time)).await
+    }
+
+    /// The rows of the series blocks that overlap a range with both ends; `None` without such blocks.
+    pub(super) async fn blocks_in_time(&self, (low, high): (i64, i64)) -> Result<Option<RowRanges>, EngineError> {
         let Some(pieces) = self.reader.pieces(self.row_group).await? else { return Ok(None) };
-        let (low, high) = time_range(&by_time);
         let overlaps = |first: i64| low <= first + (pieces.width_us - 1) && first <= high;
         let rows = (0..pieces.len()).filter(|piece| overlaps(pieces.buckets[*piece]));
         Ok(Some(rows.map(|piece| pieces.rows_of(piece)).collect()))
@@ -329,7 +354,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 self.reader.read_terms(self.row_group, column, left.rows.as_slice()).await?
         {
             left.columns.bytes_read += bytes_read;
-            let Some(passes) = tested(predicate, &[terms.entries]).await else { return Ok(None) };
+            let Some(passes) = predicate.test_in_steps(&[terms.entries]).await else { return Ok(None) };
             let passes: Vec<bool> = passes.iter().collect();
             let rows = bits_of(&terms.codes, |code| passes[code as usize]);
             // NULL has no entry, and may pass.
@@ -342,7 +367,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         }
         self.load_rows(columns, left).await?;
         let arrays: Vec<_> = columns.iter().filter_map(|column| left.columns.get(column.id).cloned()).collect();
-        Ok(tested(predicate, &arrays).await)
+        Ok(predicate.test_in_steps(&arrays).await)
     }
 
     /// Drops rows outside of bounds on columns that are stored as dictionaries here: each distinct value is compared
@@ -369,7 +394,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 Some(nulls) => &rows & nulls.inner(),
                 None => rows,
             })?;
-            breathe_reading().await;
+            breathe().await;
         }
         Ok(others)
     }
@@ -388,7 +413,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             let found = within(array, &column.sql_type, bound);
             left.is_exact &= found.is_exact;
             wanted = &wanted & &found.rows;
-            breathe_reading().await;
+            breathe().await;
         }
         left.keep(&wanted)
     }
@@ -399,6 +424,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         &self,
         columns: &[Column],
         series: &Series,
+        predicates: &[SeriesPredicate],
         newest: &RefCell<Newest>,
     ) -> Result<Found, EngineError> {
         let segment_by = self.segment_by();
@@ -413,12 +439,12 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             .collect();
         let (Some(segment_by), Some(key), Some(time)) = (&segment_by, key, column(&series.time)) else {
             // The row group is not sorted by these series.
-            return self.rows(columns, &[]).await;
+            return self.rows(columns, predicates).await;
         };
-        let search = Search { segment_by, key: &key, time, series, newest };
+        let search = Search { segment_by, key: &key, time, series, predicates, newest };
         // A bound on the key selects whole series. The filter above this scan removes the series that are too many.
         let is_of_key = |bound: &&Bound| series.key.contains(&bound.column);
-        let is_whole = self.is_all_seen() && self.open_bounds().iter().all(is_of_key);
+        let is_whole = self.is_all_committed() && self.open_bounds().iter().all(is_of_key);
         if is_whole { self.whole_ends(columns, &search).await } else { self.ragged_ends(columns, &search).await }
     }
 
@@ -427,7 +453,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let ends = search.series.ends;
         let mut loaded = Loaded::default();
         let runs = self.runs(&mut loaded).await?;
-        if self.is_older(&runs, search) {
+        let selected = self.select_series(&runs, search.predicates).await?.bits;
+        if selected.count_set_bits() == 0 || self.is_older(&runs, &selected, search)? {
             return Ok(self.nothing(columns, true, loaded.bytes_read));
         }
         let known = match self.cache.ends(self.reader, self.row_group, ends) {
@@ -437,6 +464,13 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 None => return self.rows(columns, &[]).await,
             },
         };
+        let is_selected = BooleanArray::new(bits_of(known.run_of.values(), |run| selected.value(run as usize)), None);
+        let is_hit = |hidden: &[u32]| {
+            is_selected.values().set_indices().any(|end| hidden.binary_search(&known.rows.value(end)).is_ok())
+        };
+        if self.hidden.as_deref().is_some_and(is_hit) {
+            return Box::pin(self.ragged_ends(columns, search)).await;
+        }
         let mut wanted: Vec<&Column> = columns.iter().collect();
         if ends != Ends::ANY {
             wanted.push(search.time);
@@ -444,14 +478,14 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let known = self.with_end_columns(known, &wanted, search, &runs, &mut loaded).await?;
         let mut held = Vec::with_capacity(wanted.len());
         for column in wanted {
-            held.push(ArrayRef::clone(known.column(column).ok_or_else(|| missing_column(column))?));
+            held.push(filter(known.column(column).ok_or_else(|| missing_column(column))?, &is_selected).map_err(flaw)?);
         }
         if let Some(times) = held.get(columns.len()).filter(|_| ends.last) {
-            let keys = search.keys(&runs, &known.run_of)?;
+            let keys = search.keys(&runs, filter(&known.run_of, &is_selected).map_err(flaw)?.as_primitive())?;
             search.newest.borrow_mut().note(&keys, times);
         }
         held.truncate(columns.len());
-        Ok(Found { columns: held, rows: known.rows.len(), is_exact: true, bytes_read: loaded.bytes_read })
+        Ok(Found { columns: held, rows: is_selected.true_count(), is_exact: true, bytes_read: loaded.bytes_read })
     }
 
     /// The rows at the ends with all of these columns. Missing columns are made from the directory, or read.
@@ -476,7 +510,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         }
         if !missing.is_empty() {
             let ranges: RowRanges = known.rows.values().iter().map(|row| *row as usize..*row as usize + 1).collect();
-            let read = self.reader.read_columns(self.row_group, &missing, ranges.as_slice(), &breathe_reading).await?;
+            let read = self.reader.read_columns(self.row_group, &missing, ranges.as_slice(), &breathe).await?;
             loaded.bytes_read += read.bytes_read;
             added.extend(missing.iter().map(|column| column.id).zip(read.arrays));
         }
@@ -499,7 +533,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let known = if ends == Ends::ANY { None } else { self.end_pieces(runs, search).await? };
         Ok(match known {
             Some(among) => {
-                let read = self.reader.read_columns(self.row_group, time, among.as_slice(), &breathe_reading).await?;
+                let read = self.reader.read_columns(self.row_group, time, among.as_slice(), &breathe).await?;
                 loaded.bytes_read += read.bytes_read;
                 runs.ends_among(&among, &read.arrays[0], ends)
             }
@@ -520,14 +554,14 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// Whether later rows of all these series were found already.
-    fn is_older(&self, runs: &Runs, search: &Search<'_>) -> bool {
+    fn is_older(&self, runs: &Runs, selected: &BooleanBuffer, search: &Search<'_>) -> Result<bool, EngineError> {
         // A search for first rows needs the older row groups, too.
         let ends = search.series.ends;
         let Some((_, max)) = self.reader.row_group(self.row_group).time.filter(|_| ends.last && !ends.first) else {
-            return false;
+            return Ok(false);
         };
-        let keys: Vec<ArrayRef> = search.key.iter().map(|position| ArrayRef::clone(runs.keys(*position))).collect();
-        search.newest.borrow_mut().has_all_after(&keys, runs.len(), max)
+        let keys = runs.selected_keys(search.key, selected).map_err(flaw)?;
+        Ok(search.newest.borrow_mut().has_all_after(&keys, selected.count_set_bits(), max))
     }
 
     /// The ends in a row group of which only some rows count.
@@ -535,7 +569,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let mut wanted = columns.to_vec();
         wanted.extend(search.segment_by.iter().map(|column| (*column).clone()));
         wanted.push(search.time.clone());
-        let mut found = self.rows(&wanted, &[]).await?;
+        let mut found = self.rows(&wanted, search.predicates).await?;
         let times = found.columns.pop();
         let keys = found.columns.split_off(columns.len());
         if !found.is_exact || found.rows == 0 {
@@ -591,7 +625,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let keys = match &heads {
             Some(heads) => {
                 let rows: Vec<Range<usize>> = heads.iter().map(|row| *row as usize..*row as usize + 1).collect();
-                let read = self.reader.read_columns(self.row_group, &columns, &rows, &breathe_reading).await?;
+                let read = self.reader.read_columns(self.row_group, &columns, &rows, &breathe).await?;
                 loaded.bytes_read += read.bytes_read;
                 read.arrays
             }
@@ -601,7 +635,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             }
         };
         let runs = Rc::new(Runs::of_heads(&keys, heads.as_deref(), self.row_count()).map_err(flaw)?);
-        breathe_reading().await;
+        breathe().await;
         self.cache.put_runs(self.reader, self.row_group, &runs);
         Ok(runs)
     }
@@ -632,22 +666,19 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         if missing.is_empty() {
             return Ok(());
         }
-        let read = self.reader.read_columns(self.row_group, &missing, rows.as_slice(), &breathe_reading).await?;
-        loaded.bytes_read += read.bytes_read;
-        loaded.arrays.extend(missing.iter().map(|column| column.id).zip(read.arrays));
+        let arrays = self.read_rows(&missing, rows, loaded).await?;
+        loaded.arrays.extend(missing.iter().map(|column| column.id).zip(arrays));
         Ok(())
     }
 
     /// Drops rows that the reader does not see.
     async fn hide_unseen(&self, left: &mut Narrowed) -> Result<(), EngineError> {
         if let Some(hidden) = &self.hidden {
-            let is_left: BooleanBuffer =
-                left.rows.rows().map(|row| hidden.binary_search(&(row as u32)).is_err()).collect();
+            let is_left = left.rows.bits_of(&RowRanges::all_except(self.row_count(), hidden));
             left.keep(&is_left)?;
         }
-        let commits = self.reader.row_group(self.row_group).commits;
-        let Some(upto) = self.seen_upto.filter(|_| !self.is_all_committed(commits)) else { return Ok(()) };
-        let read = self.reader.read_ranges(self.row_group, &[], left.rows.as_slice(), &breathe_reading).await?;
+        let Some(upto) = self.seen_upto.filter(|_| !self.is_all_committed()) else { return Ok(()) };
+        let read = self.reader.read_ranges(self.row_group, &[], left.rows.as_slice(), &breathe).await?;
         left.columns.bytes_read += read.bytes_read;
         let Some(commits) = read.commits else { return Ok(()) };
         left.keep(&BooleanBuffer::collect_bool(left.rows.count(), |row| commits.get(row) <= upto))
@@ -674,7 +705,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 }
                 _ => ArrayRef::clone(left.columns.get(column.id).ok_or_else(|| missing_column(column))?),
             });
-            breathe_reading().await;
+            breathe().await;
         }
         let (rows, bytes_read) = (left.rows.count(), left.columns.bytes_read);
         Ok(Found { columns: found, rows, is_exact: left.is_exact, bytes_read })
@@ -693,30 +724,18 @@ struct Search<'a> {
     key: &'a [usize],
     time: &'a Column,
     series: &'a Series,
+    predicates: &'a [SeriesPredicate],
     newest: &'a RefCell<Newest>,
 }
 
 impl Search<'_> {
     /// The key of each end.
     fn keys(&self, runs: &Runs, run_of: &UInt32Array) -> Result<Vec<ArrayRef>, EngineError> {
-        // Every run has an end. If there are as many ends as runs, each run has exactly one.
-        if run_of.len() == runs.len() {
+        if run_of.values().iter().copied().eq(0..runs.len() as u32) {
             return Ok(self.key.iter().map(|position| ArrayRef::clone(runs.keys(*position))).collect());
         }
         self.key.iter().map(|position| take(runs.keys(*position), run_of, None).map_err(flaw)).collect()
     }
-}
-
-/// A predicate's answers, with a pause for the shard's other work after each piece of the columns.
-async fn tested(predicate: &SeriesPredicate, columns: &[ArrayRef]) -> Option<BooleanBuffer> {
-    let rows = columns.first()?.len();
-    let mut answers = BooleanBufferBuilder::new(rows);
-    for start in (0..rows).step_by(TESTED_ROWS_MAX) {
-        let piece: Vec<_> = columns.iter().map(|of| of.slice(start, TESTED_ROWS_MAX.min(rows - start))).collect();
-        answers.append_buffer(&(predicate.test)(&piece)?);
-        breathe_reading().await;
-    }
-    (answers.len() == rows).then(|| answers.finish())
 }
 
 /// Range of time that all bounds together leave, both ends included.

@@ -4,9 +4,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, UInt32Array};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, UInt32Array};
 use arrow::buffer::BooleanBuffer;
-use arrow::compute::{cast, partition, take};
+use arrow::compute::{cast, filter, partition, take};
 use arrow::datatypes::{DataType, Int64Type};
 use arrow::error::ArrowError;
 use meridian_proto::row_hash::numbers_of_times;
@@ -53,6 +53,12 @@ impl Runs {
     #[must_use]
     pub fn keys(&self, position: usize) -> &ArrayRef {
         &self.keys[position]
+    }
+
+    /// Keys of the selected runs in some segment-by columns.
+    pub fn selected_keys(&self, positions: &[usize], runs: &BooleanBuffer) -> Result<Vec<ArrayRef>, ArrowError> {
+        let runs = BooleanArray::new(runs.clone(), None);
+        positions.iter().map(|position| filter(&self.keys[*position], &runs)).collect()
     }
 
     #[must_use]

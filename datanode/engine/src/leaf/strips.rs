@@ -9,7 +9,6 @@ use std::sync::Arc;
 use arrow::array::{
     ArrayRef, AsArray, BinaryArray, FixedSizeBinaryArray, Int32Array, Int64Array, StringArray, UInt32Array,
 };
-use arrow::buffer::BooleanBuffer;
 use arrow::compute::{cast, take};
 use arrow::datatypes::{DataType, Int64Type};
 use meridian_proto::schema::Column;
@@ -18,7 +17,6 @@ use super::predicate::SeriesPredicate;
 use super::ranges::RowRanges;
 use super::row_group::{Found, Loaded, RowGroupScan};
 use super::runs::{Runs, integers};
-use super::within::within;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
 use crate::order::{KeyRows, Keys};
@@ -110,7 +108,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             // The table has dropped a column of the directory, so series cannot be told apart any more.
             None => Rc::new(Runs::of(&[], self.row_count()).map_err(flaw)?),
         };
-        let left = self.series_left(&runs, predicates);
+        let left = self.select_series(&runs, predicates).await?.bits;
         let end = time.and_then(|by| self.time_end(by));
         let mut columns: Vec<ArrayRef> = places.iter().map(|place| ArrayRef::clone(runs.keys(*place))).collect();
         if let Some(end) = &end {
@@ -138,25 +136,6 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let series = if time.is_some() { before } else { &wanted.columns };
         let place = |by: &SortColumn| segment_by.iter().position(|column| Some(column.id) == id(by));
         Some((series.iter().map(place).collect::<Option<_>>()?, time))
-    }
-
-    /// Series that no predicate and no bound excludes.
-    fn series_left(&self, runs: &Runs, predicates: &[SeriesPredicate]) -> BooleanBuffer {
-        let mut left = BooleanBuffer::new_set(runs.len());
-        if self.segment_by().is_none() {
-            return left;
-        }
-        for (predicate, positions) in self.judges(predicates) {
-            let keys: Vec<ArrayRef> = positions.iter().map(|at| ArrayRef::clone(runs.keys(*at))).collect();
-            if let Some(judged) = (predicate.test)(&keys).filter(|judged| judged.len() == runs.len()) {
-                left = &left & &judged;
-            }
-        }
-        let open = self.open_bounds();
-        for (position, column, bound) in self.split_bounds(&open).0 {
-            left = &left & &within(runs.keys(position), &column.sql_type, bound).rows;
-        }
-        left
     }
 
     /// First time of the row group in the requested order. `None`: it is unknown, or some rows have no time.

@@ -114,7 +114,7 @@ fn seen(memtable: &Memtable, view: &View) -> Vec<i64> {
         time: None,
     };
     let batches = memtable.contents().visible(&reading, |_| Outcome::Undecided).unwrap();
-    batches.iter().flat_map(|batch| values(batch, 0)).collect()
+    batches.iter().flat_map(|rows| values(&rows.batch, 0)).collect()
 }
 
 fn at(snapshot: u64) -> View {

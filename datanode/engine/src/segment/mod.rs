@@ -26,6 +26,7 @@ mod page_cache;
 mod piece_writer;
 mod reader;
 
+mod copied_pages;
 mod piece_reader;
 mod search;
 mod relabel;
@@ -38,7 +39,9 @@ mod arbitrary;
 mod tests;
 
 pub use arbitrary::{decode_arbitrary, footer_arbitrary, pieces_arbitrary, round_trip_arbitrary, segment_arbitrary};
+pub use copied_pages::CopiedPages;
 pub use decode::Terms;
+pub(crate) use encode::ColumnEncoder;
 pub use footer::SegmentSummary;
 pub use page_cache::{FilePages, PageCache, PageCacheFigures, ReadAhead};
 pub use pieces::{PieceColumn, Pieces};

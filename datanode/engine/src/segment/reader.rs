@@ -114,7 +114,7 @@ impl Reading {
 /// Position of a page, and what it contains, for messages.
 #[derive(Clone, Copy)]
 pub(super) struct PagePlace {
-    offset: u64,
+    pub(super) offset: u64,
     bytes: usize,
     what: What,
 }
@@ -143,7 +143,7 @@ impl fmt::Display for What {
 }
 
 impl PagePlace {
-    fn of_page(page: &ArchivedFooterPage, what: What) -> Self {
+    pub(super) fn of_page(page: &ArchivedFooterPage, what: What) -> Self {
         Self { offset: page.offset.to_native(), bytes: page.bytes.to_native() as usize, what }
     }
 
@@ -481,7 +481,7 @@ impl<F: DiskFile> SegmentReader<F> {
     }
 
     /// Position of each column in the file; `None` for a column that was added later.
-    fn positions(&self, columns: &[Column]) -> Result<Vec<Option<usize>>, EngineError> {
+    pub(super) fn positions(&self, columns: &[Column]) -> Result<Vec<Option<usize>>, EngineError> {
         let position = |column: &Column| {
             let Some(at) = self.position_of(column.id) else { return Ok(None) };
             let stored = &self.footer.columns()[at].1;

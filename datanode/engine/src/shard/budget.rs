@@ -109,6 +109,14 @@ impl ScanMemory {
         Ok(Permit { memory: Rc::clone(self), bytes })
     }
 
+    /// Reserves memory that the scan can do without, if that leaves most of the free memory to others.
+    pub(super) fn take_spare(self: &Rc<Self>, bytes: usize) -> Option<Permit> {
+        (bytes <= self.bytes_left() / 4).then(|| {
+            self.change(0, bytes);
+            Permit { memory: Rc::clone(self), bytes }
+        })
+    }
+
     /// Notes that nobody reads the results, of which `result_bytes` are buffered. Until the returned value is dropped,
     /// the scan's memory does not count against other scans.
     #[must_use]

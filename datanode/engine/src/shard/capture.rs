@@ -14,7 +14,7 @@ use crate::error::EngineError;
 
 use crate::manifest::{self, ManifestV3};
 use crate::objects::SegmentFile;
-use crate::pace::breathe_reading;
+use crate::pace::breathe;
 use crate::replica::planted::{Bug, is_planted};
 use crate::segment::{Relabel, SegmentExpectation};
 
@@ -69,7 +69,8 @@ impl<D: Disk> Shard<D> {
         state.replica.check(epoch)?;
         let folded = state.replica.state();
         let has_commit = folded.invalidations.since(since).next().is_some() && !is_planted(Bug::ImageKeptDespiteCommit);
-        let has_stage = folded.stages.values().any(|of| of.time.is_some()) && !is_planted(Bug::ImageKeptDespiteStage);
+        let has_stage =
+            folded.stages.values().any(|of| of.times.hull().is_some()) && !is_planted(Bug::ImageKeptDespiteStage);
         let is_unchanged = !has_commit && !has_stage;
         Ok(is_unchanged.then(|| ChunkForm {
             is_compressed: state.files.compression.is_some(),
@@ -199,7 +200,7 @@ impl<'a, D: Disk> SegmentBytes<'a, D> {
     }
 
     async fn read(&mut self) -> Result<Bytes, EngineError> {
-        breathe_reading().await;
+        breathe().await;
         let length = READ_BYTES.min(self.file_bytes - self.position);
         let read = self.file.read_at(self.position, length as usize).await?;
         if read.len() as u64 != length {

@@ -8,7 +8,6 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Instant;
 
-use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use futures::lock::Mutex;
@@ -29,7 +28,7 @@ use crate::index::Sought;
 use crate::keys::SeriesTracker;
 use crate::layout;
 use crate::manifest::{CompressionV2, ManifestV3, Versions};
-use crate::memtable::{Frozen, Memtable, Reading};
+use crate::memtable::{Frozen, Memtable, Reading, VisibleRows};
 use crate::pace::executor;
 use crate::record::SpecBody;
 use crate::replica::{Replica, ReplicaState};
@@ -292,7 +291,7 @@ impl<D: Disk> ChunkState<D> {
         (scan, view): (&Scan, &View),
         columns: &[usize],
         sought: Option<&Sought>,
-    ) -> Result<(Vec<RecordBatch>, u64), ArrowError> {
+    ) -> Result<(Vec<VisibleRows>, u64), ArrowError> {
         let (bounds, deletions, skipped) = (&scan.bounds, &self.replica.state().deletions, Cell::new(0));
         let (schema, time) = (&self.schema, self.sort.time);
         let reading = Reading { view, columns, bounds, sought, skipped, deletions, schema, time };
@@ -301,6 +300,14 @@ impl<D: Disk> ChunkState<D> {
         rows.extend(self.memtable.contents().visible(&reading, |_| Outcome::Undecided)?);
         let all = self.memtable.rows() + self.frozen.as_ref().map_or(0, Frozen::rows);
         Ok((rows, all.saturating_sub(reading.skipped.get() as u64)))
+    }
+
+    /// The part of the chunk's sort key that all its segments have. A space key may have come after them.
+    pub fn common_sort(&self) -> SortKey {
+        let mut sort = self.sort.clone();
+        sort.segment_by
+            .retain(|id| self.segments.iter().all(|segment| segment.stored.order.segment_by.contains(&id.0)));
+        sort
     }
 
     /// Whether the chunk was tiered and has had rows ever since.

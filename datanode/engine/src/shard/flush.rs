@@ -46,6 +46,12 @@ const FLUSHES_MAX: usize = 8;
 const PICKED_PART: usize = 64;
 /// Several chunks are flushed at once only if their rows take at most 1 / 8 of the memory for rows.
 const SMALL_PART: u64 = 8;
+/// Rows that scans must have read of a memtable before its early flush. They cost more than the flush's files.
+const HOT_ROWS_READ_MIN: u64 = 128 << 10;
+/// Least size of an early flush: one batch of a scan. A segment with fewer rows is no faster to read.
+const HOT_ROWS_MIN: usize = 8192;
+/// Least age of the rows in an early flush, which bounds the rate of a chunk's new segments.
+const HOT_AGE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub struct Flushes {
@@ -206,8 +212,16 @@ impl<D: Disk> Inner<D> {
         };
         let settle_after = SETTLE_AFTER.min(self.options.flush_age);
         by(&|state| {
-            over(state.timers.oldest_row, self.options.flush_age).max(over(state.timers.decided_since, settle_after))
+            over(state.timers.oldest_row, self.flush_age_of(state)).max(over(state.timers.decided_since, settle_after))
         })
+    }
+
+    /// Rows that queries keep reading one by one are flushed early: only segments have a directory of their series.
+    fn flush_age_of(&self, state: &ChunkState<D>) -> Duration {
+        let is_hot = state.memtable.rows_read() >= HOT_ROWS_READ_MIN
+            && state.memtable.committed_rows() >= HOT_ROWS_MIN
+            && !self.order_of(state).segment_by.is_empty();
+        if is_hot { HOT_AGE.min(self.options.flush_age) } else { self.options.flush_age }
     }
 
     /// Writes the chunk's acknowledged rows into segments and its state into a new manifest.
@@ -356,8 +370,9 @@ impl<D: Disk> Inner<D> {
         order: &RowOrder,
         rows: Unsorted,
     ) -> Result<SegmentSummary, EngineError> {
-        let sorted = if *order == RowOrder::from(&capture.sort) {
-            sorted(rows, &capture.schema, &capture.sort).await
+        let by_series = SortKey { segment_by: order.segment_by.clone(), time: capture.sort.time };
+        let sorted = if *order == RowOrder::from(&by_series) {
+            sorted(rows, &capture.schema, &by_series).await
         } else {
             sorted_by(rows, &capture.schema, order).await
         };

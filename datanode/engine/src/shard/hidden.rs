@@ -13,7 +13,7 @@ use crate::deletion::{Candidates, Deletion, Origin};
 use crate::deletion_list::{DeletionList, RowsHit, Span};
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
-use crate::pace::breathe_reading;
+use crate::pace::breathe;
 use crate::segment::{RowGroupRows, SegmentReader};
 use crate::visibility::View;
 
@@ -52,7 +52,7 @@ impl<F: DiskFile> LiveSegment<F> {
         deletions: &ChunkDeletions,
     ) -> Result<usize, EngineError> {
         let Some(span) = self.unmatched(reader, row_group, deletions) else { return Ok(0) };
-        let rows = reader.read(row_group, &deletions.schema.columns, &breathe_reading).await?;
+        let rows = reader.read(row_group, &deletions.schema.columns, &breathe).await?;
         let (count, time) = (rows.batch.num_rows(), reader.row_group(row_group).time);
         let origin = |row: usize| self.origin(&rows, row);
         let mut candidates = Candidates::try_new(&rows.batch, &deletions.schema, deletions.time).map_err(flaw)?;
@@ -60,12 +60,12 @@ impl<F: DiskFile> LiveSegment<F> {
         for (lsn, deletion) in matching.singly.into_iter().filter(|(_, deletion)| self.may_hit(deletion, time)) {
             let rows = candidates.hits(&deletion, origin).map_err(flaw)?;
             hits.insert(lsn, (deletion, rows));
-            breathe_reading().await;
+            breathe().await;
         }
         for start in (0..count).step_by(STEP_ROWS).filter(|_| matching.is_by_row) {
             let step = (&mut candidates, start..count.min(start + STEP_ROWS));
             deletions.list.hits_by_row(span, step, origin, &mut hits).map_err(flaw)?;
-            breathe_reading().await;
+            breathe().await;
         }
         let hits = hits.iter().filter_map(|(lsn, (deletion, rows))| Hit::new(*lsn, deletion, row_group, rows));
         self.hits.add(row_group, span.upto, hits);

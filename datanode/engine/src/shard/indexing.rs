@@ -98,7 +98,9 @@ impl<D: Disk> Inner<D> {
         let indexes = self.indexes.borrow().get(&state.table).cloned()?;
         let is_doubted = |segment: &&Rc<LiveSegment<D::File>>| {
             let order = segment.stored.order.order();
-            let wanted = indexes.filtered(&state.sort, &order, &state.schema);
+            let mut wanted = indexes.filtered(&state.sort, &order, &state.schema);
+            // Release 0.2.0 gave a space key no filter, and years of its chunks are not worth a rewrite for one.
+            wanted.retain(|column| !state.sort.has(*column));
             let lacks_filter = segment.filter_bytes.get().map_or(!wanted.is_empty(), |columns| {
                 columns.iter().any(|(column, bytes)| bytes.is_none() && wanted.contains(column))
             });
@@ -107,8 +109,9 @@ impl<D: Disk> Inner<D> {
         state.segments.iter().filter(|segment| segment.is_rewritable()).find(is_doubted).cloned()
     }
 
-    /// The order that the table's key asks of a segment, if any.
+    /// The order that the table's key or series ask of a segment, if any.
     fn key_order(&self, state: &ChunkState<D>, segment: &LiveSegment<D::File>) -> Option<RowOrder> {
-        Some(self.order_of(state)).filter(|order| !segment.is_compressed.get() && *order != RowOrder::from(&state.sort))
+        let is_due = !segment.is_compressed.get() && self.indexes_of(state.table).reorders(segment.stored.time);
+        is_due.then(|| self.order_of(state))
     }
 }

@@ -139,7 +139,7 @@ impl<D: Disk> Shard<D> {
 }
 
 impl<D: Disk> ChunkState<D> {
-    fn check_schema(&self, asked: SchemaVersion) -> Result<(), Refusal> {
+    pub(super) fn check_schema(&self, asked: SchemaVersion) -> Result<(), Refusal> {
         let current = self.schema.version;
         if asked == current { Ok(()) } else { Err(Refusal::SchemaVersion { asked, current }) }
     }

@@ -10,7 +10,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
 use crate::index::Sought;
 use crate::leaf::{LeafCache, RowGroupScan};
-use crate::pace::breathe_reading;
+use crate::pace::breathe;
 use crate::scan::{Bound, ScanStatistics};
 use crate::segment::SegmentReader;
 use crate::visibility::View;
@@ -56,7 +56,7 @@ impl<D: Disk> Piece<D> {
             statistics.bytes_read += bytes_read;
             statistics.row_groups_filtered += u64::from(!may_have);
             left.extend(may_have.then_some(piece));
-            breathe_reading().await;
+            breathe().await;
         }
         Ok(left)
     }

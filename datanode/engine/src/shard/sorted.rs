@@ -10,6 +10,7 @@ mod rows;
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
 use crate::leaf::{LeafCache, SeriesPredicate, SortedBy};
 use crate::order::Keys;
-use crate::pace::{self, breathe_reading};
+use crate::pace::{self, breathe};
 use crate::scan::{BATCH_ROWS_MAX, Scan, ScanStatistics, SortColumn};
 use crate::segment::ReadAhead;
 
@@ -111,6 +112,7 @@ enum Rest<D: Disk> {
     RowGroup(Rc<Part<D>>, Piece<D>),
     Series(Box<SeriesRows<D>>),
     Loose(Box<Loose<D>>),
+    Memory(Rc<Part<D>>, Range<usize>),
     Fresh(Box<Fresh>),
 }
 
@@ -180,7 +182,7 @@ impl<D: Disk> SortedStream<D> {
     async fn advance(&mut self) -> Option<Result<RecordBatch, Refusal>> {
         let mut steps = 0;
         loop {
-            breathe_reading().await;
+            breathe().await;
             if let Some(batch) = self.take_ready() {
                 return Some(Ok(batch));
             }
@@ -214,13 +216,12 @@ impl<D: Disk> SortedStream<D> {
         let (segments, unseen) = part.segments();
         self.reading.statistics.segments_pruned += unseen;
         for segment in segments {
-            let bound = part.least_key(&segment, &self.reading.sorted_by)?;
+            let bound = part.least_key(segment.stored.time, &self.reading.sorted_by)?;
             self.add(bound, Rest::Segment(Rc::clone(part), segment));
         }
-        let (rows_seen, memory) = part.memory()?;
-        self.reading.statistics.rows_scanned += rows_seen;
-        if !memory.is_empty() {
-            self.add(Key::default(), Rest::Fresh(Box::new(Fresh::new(memory))));
+        self.reading.statistics.rows_scanned += part.rows_in_memory;
+        for (bound, batches) in part.memory_sources(&self.reading.sorted_by)? {
+            self.add(bound, Rest::Memory(Rc::clone(part), batches));
         }
         Ok(())
     }
@@ -337,12 +338,16 @@ impl<D: Disk> SortedStream<D> {
                 self.sources[at].rest = self.reading.open_row_group(part, piece).await?;
                 Ok(())
             }
+            Rest::Memory(part, batches) => {
+                self.sources[at].rest = Rest::Fresh(Box::new(Fresh::new(part.memory(batches).await?)));
+                Ok(())
+            }
             mut rest => {
                 let stretches = match &mut rest {
                     Rest::Series(series) => series.read_on(&mut self.reading).await?,
                     Rest::Loose(loose) => loose.read_on(&mut self.reading).await?,
                     Rest::Fresh(fresh) => fresh.read_on(&self.reading).await?,
-                    Rest::Nothing | Rest::Segment(..) | Rest::RowGroup(..) => Vec::new(),
+                    Rest::Nothing | Rest::Segment(..) | Rest::RowGroup(..) | Rest::Memory(..) => Vec::new(),
                 };
                 self.reading.waiting_bytes += stretches.iter().map(|stretch| stretch.bytes).sum::<usize>();
                 self.reading.waiting_sources += usize::from(!stretches.is_empty());
@@ -363,7 +368,7 @@ impl<D: Disk> Source<D> {
         }
         match &self.rest {
             Rest::Nothing => None,
-            Rest::Segment(..) | Rest::RowGroup(..) => Some(Key::default()),
+            Rest::Segment(..) | Rest::RowGroup(..) | Rest::Memory(..) => Some(Key::default()),
             Rest::Series(series) => series.bound(),
             Rest::Loose(loose) => loose.bound(),
             Rest::Fresh(fresh) => fresh.bound(),

@@ -1,6 +1,8 @@
 //! A scan of one chunk: its visible rows, from segments, then from memory. The sources are fixed when the scan begins.
 //! The order of the rows is not promised.
 
+mod top;
+
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -13,6 +15,7 @@ use futures::future::join;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ClusterId, Refusal, Ts};
 
+use self::top::TopScan;
 use super::Inner;
 use super::budget::{Permit, ScanMemory};
 use super::chunk::{Chunk, ChunkState};
@@ -22,8 +25,9 @@ use super::piece::Piece;
 use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
 use crate::index::Sought;
-use crate::leaf::{LeafCache, SeriesPredicate, Want};
-use crate::pace::{self, breathe_reading};
+use crate::leaf::{EncodedRows, LeafCache, SeriesPredicate, Want};
+use crate::memtable::VisibleRows;
+use crate::pace::{self, breathe};
 use crate::scan::{BATCH_ROWS_MAX, Bound, Scan, ScanStatistics};
 use crate::segment::ReadAhead;
 use crate::statistics::Facts;
@@ -72,10 +76,14 @@ pub struct ScanStream<D: Disk = LocalDisk> {
     is_drained: bool,
     /// Visible and projected rows that were not returned yet.
     ready: VecDeque<RecordBatch>,
-    memory: Vec<RecordBatch>,
+    /// Rows in memory, the next batch last.
+    memory: Vec<VisibleRows>,
+    top: Option<TopScan<D>>,
     facts: Option<Facts>,
     /// One of so many row groups is read.
     step: u64,
+    /// Reads without a result after which an empty batch is returned.
+    steps_max: usize,
     /// Row groups that were read or skipped for a sample.
     passed: u64,
     statistics: ScanStatistics,
@@ -95,7 +103,7 @@ impl<D: Disk> ScanStream<D> {
             segment.may_be_seen(&view) && !segment.is_object_outside(&scan.bounds, &schema, state.sort.time)
         });
         let deletions = state.chunk_deletions();
-        let sought = inner.indexes_of(state.table).sought(&scan, &state.sort, &schema);
+        let sought = inner.indexes_of(state.table).sought(&scan, &state.common_sort(), &schema);
         drop(state);
         let in_memory =
             |state: &mut ChunkState<D>| state.visible_in_memory((&scan, &view), &scan.columns, sought.as_ref());
@@ -129,9 +137,11 @@ impl<D: Disk> ScanStream<D> {
             ahead: None,
             is_drained: false,
             step: 1,
+            steps_max: STEPS_MAX,
             passed: 0,
             ready: VecDeque::new(),
             memory,
+            top: None,
             statistics,
         })
     }
@@ -150,6 +160,11 @@ impl<D: Disk> ScanStream<D> {
         let memory = std::mem::take(&mut self.memory);
         self.memory = memory.into_iter().filter(|_| self.is_sampled()).collect();
         self
+    }
+
+    /// Makes [`Self::next`] return after each read, so that the caller can keep other threads busy.
+    pub fn return_after_each_read(&mut self) {
+        self.steps_max = 1;
     }
 
     fn is_sampled(&mut self) -> bool {
@@ -174,15 +189,16 @@ impl<D: Disk> ScanStream<D> {
     async fn advance(&mut self) -> Option<Result<RecordBatch, Refusal>> {
         let mut steps = 0;
         loop {
-            breathe_reading().await;
-            let enough = self.is_drained || self.ready_rows() >= SMALL_ROWS.min(self.batch_rows);
+            breathe().await;
+            // A top-N needs its rows to tighten its bound.
+            let enough = self.is_drained || self.top.is_some() || self.ready_rows() >= SMALL_ROWS.min(self.batch_rows);
             if enough && let Some(batch) = self.take_ready() {
                 return Some(batch.map_err(|error| rows(error).into()));
             }
             if self.is_drained {
                 return None;
             }
-            if steps == STEPS_MAX {
+            if steps == self.steps_max {
                 return Some(Ok(RecordBatch::new_empty(self.projected.clone())));
             }
             steps += 1;
@@ -204,6 +220,32 @@ impl<D: Disk> ScanStream<D> {
     #[must_use]
     pub fn statistics(&self) -> ScanStatistics {
         self.statistics
+    }
+
+    /// Memory for a further thread: one decoded row group, and as much for the encoded ones that wait.
+    #[must_use]
+    pub fn reserve_for_thread(&self) -> Option<Permit> {
+        let piece = self.pieces.get(1).filter(|_| self.sought.is_none())?;
+        self.held.take_spare(2 * piece.reader.row_group(piece.row_group).rows * self.row_bytes)
+    }
+
+    /// Takes a row group out of a scan of plain rows, for another thread. `None` if none is worth that now.
+    pub async fn take_encoded(&mut self) -> Result<Option<EncodedRows>, Refusal> {
+        // The first row group may have been read ahead.
+        let Some(piece) = self.pieces.back().filter(|_| self.pieces.len() > 1 && self.sought.is_none()) else {
+            return Ok(None);
+        };
+        let copy = async {
+            piece.segment.find_hits_in(&piece.reader, piece.row_group, &self.deletions).await?;
+            piece
+                .scan(&self.schema, &self.bounds, &self.view, &self.cache)
+                .encoded(&self.columns, self.series_predicates())
+                .await
+        };
+        let Some(rows) = copy.await.map_err(|error| self.chunk.explain(error.into()))? else { return Ok(None) };
+        self.pieces.pop_back();
+        self.note_read(rows.pages.bytes_read, rows.pages.row_count);
+        Ok(Some(rows))
     }
 
     /// The answers for rows that were not returned, complete when the stream has ended.
@@ -244,9 +286,12 @@ impl<D: Disk> ScanStream<D> {
 
     /// Reads more rows into `ready`; false when nothing is left to read.
     async fn read_more(&mut self) -> Result<bool, Refusal> {
+        if self.top.is_some() {
+            return Box::pin(self.read_top()).await;
+        }
         if let Some(piece) = self.pieces.pop_front() {
             let ahead = self.read_ahead();
-            let (read, ahead) = join(self.read_piece(piece), ahead).await;
+            let (read, ahead) = join(self.read_piece(&piece), ahead).await;
             self.statistics.bytes_read += ahead.as_ref().map_or(0, |(_, bytes)| *bytes);
             self.ahead = ahead.map(|(ahead, _)| ahead);
             read?;
@@ -273,8 +318,13 @@ impl<D: Disk> ScanStream<D> {
             }
             return Ok(true);
         }
-        let batch = self.memory.pop();
-        Ok(batch.map(|batch| self.ready.push_back(batch)).is_some())
+        let rows = self.memory.pop();
+        Ok(rows.map(|rows| self.add_from_memory(rows.batch)).is_some())
+    }
+
+    fn add_from_memory(&mut self, batch: RecordBatch) {
+        self.chunk.state.borrow().memtable.note_read(batch.num_rows());
+        self.ready.push_back(batch);
     }
 
     /// Reads pages of the next row group from disk while the current one is decoded. An error is ignored here, because
@@ -360,14 +410,14 @@ impl<D: Disk> ScanStream<D> {
         Ok(true)
     }
 
-    async fn read_piece(&mut self, piece: Piece<D>) -> Result<(), Refusal> {
+    async fn read_piece(&mut self, piece: &Piece<D>) -> Result<(), Refusal> {
         // The old versions of a row that is updated all the time fill whole row groups.
         let hidden = self.sought.as_ref().and_then(|_| piece.segment.hits.hidden(piece.row_group, &self.view));
         if hidden.is_some_and(|hidden| hidden.len() == piece.reader.row_group(piece.row_group).rows) {
             self.statistics.row_groups_pruned += 1;
             return Ok(());
         }
-        if self.look_up(&piece).await? {
+        if self.look_up(piece).await? {
             return Ok(());
         }
         let matched = piece.segment.find_hits_in(&piece.reader, piece.row_group, &self.deletions).await?;
@@ -395,7 +445,9 @@ impl<D: Disk> ScanStream<D> {
             return Ok(());
         }
         let found = match &self.want {
-            Want::Series(search) => scan.series(&self.columns, &search.series, &search.newest).await?,
+            Want::Series(search) => {
+                scan.series(&self.columns, &search.series, &search.predicates, &search.newest).await?
+            }
             Want::Rows(_) | Want::Facts(_) | Want::Buckets(_) => {
                 scan.rows(&self.columns, self.series_predicates()).await?
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_engine::pace::executor;
-use meridian_engine::{ChunkSpec, Indexes, Shard, SimulatedDisk, SimulatedObjects};
+use meridian_engine::{ChunkSpec, Indexes, SeriesColumns, Shard, SimulatedDisk, SimulatedObjects};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{
     ChunkId, ClusterId, Epoch, NodeId, ProducerId, Refusal, SegmentId, Sequence, TableId, TransactionId, Ts,
@@ -208,13 +208,17 @@ impl World {
         ChunkSpec { chunk, table: self.table(), replicas, schema, sort, max_read: self.timestamp() }
     }
 
-    /// Gives a replica any key and any indexes. No read may depend on them.
+    /// Gives a replica any key, series and indexes. No read may depend on them.
     pub fn set_indexes(&self, replica: &Replica) {
         let ids: Vec<_> = self.definition.get().schema().columns.iter().take(4).map(|column| column.id).collect();
         let mut key: Vec<_> = (0..self.random(3)).map(|_| self.pick(&ids)).collect();
         key.dedup();
+        let mut series: Vec<_> = (0..self.random(3)).map(|_| self.pick(&ids)).collect();
+        series.dedup();
+        let series =
+            (!self.one_in(4)).then(|| SeriesColumns { columns: series, since: self.pick(&[i64::MIN, i64::MAX]) });
         let columns = ids.into_iter().filter(|id| key.contains(id) || !self.one_in(3)).collect();
-        replica.set_indexes(&[(self.table(), Indexes { key, columns })].into());
+        replica.set_indexes(&[(self.table(), Indexes { key, columns, series })].into());
     }
 
     fn table(&self) -> TableId {

@@ -43,7 +43,11 @@ fn sought(table: &TableSchema, column: usize, min: Value, max: Value) -> Option<
         resolved: Vec::new(),
         batch_rows: 1,
     };
-    Indexes { key: Vec::new(), columns: vec![table.columns[column].id] }.sought(&scan, &SortKey::default(), table)
+    Indexes { key: Vec::new(), columns: vec![table.columns[column].id], series: None }.sought(
+        &scan,
+        &SortKey::default(),
+        table,
+    )
 }
 
 /// A value as a bound has it; `None` for NULL and for types without bounds.

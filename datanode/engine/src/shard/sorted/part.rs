@@ -1,5 +1,6 @@
 //! A chunk's part in a sorted scan: its visible contents as of the beginning of the scan.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -22,7 +23,10 @@ use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::index::Sought;
 use crate::leaf::{LeafCache, RowGroupScan, SortedBy, within};
-use crate::scan::{Bound, Scan, ScanStatistics};
+use crate::memtable::VisibleRows;
+use crate::pace::breathe;
+use crate::replica::ANY_TIME;
+use crate::scan::{Bound, Scan, ScanStatistics, SortColumn};
 use crate::segment::SegmentReader;
 use crate::visibility::View;
 
@@ -40,8 +44,8 @@ pub(in crate::shard) struct Part<D: Disk> {
     segments: Vec<Rc<LiveSegment<D::File>>>,
     deletions: ChunkDeletions,
     /// Visible rows in memory, with all columns of the table, before any bound is applied.
-    memory: Vec<RecordBatch>,
-    rows_in_memory: u64,
+    memory: Vec<VisibleRows>,
+    pub rows_in_memory: u64,
 }
 
 impl<D: Disk> Part<D> {
@@ -54,7 +58,7 @@ impl<D: Disk> Part<D> {
         let columns = columns.ok_or_else(|| Refusal::Protocol("a scan of a column that is not there".to_owned()))?;
         let all: Vec<usize> = (0..schema.columns.len()).collect();
         let (deletions, segments) = (state.chunk_deletions(), state.segments.clone());
-        let sought = inner.indexes_of(state.table).sought(scan, &state.sort, &schema);
+        let sought = inner.indexes_of(state.table).sought(scan, &state.common_sort(), &schema);
         drop(state);
         let in_memory = inner.counting(&chunk, |state| state.visible_in_memory((scan, &view), &all, sought.as_ref()));
         let (memory, rows_in_memory) = in_memory.map_err(flaw)?;
@@ -85,8 +89,26 @@ impl<D: Disk> Part<D> {
         (seen, unseen as u64)
     }
 
-    /// Number of rows in memory, and those within the bounds, projected.
-    pub fn memory(&self) -> Result<(u64, Vec<RecordBatch>), EngineError> {
+    /// Ranges of the batches in memory, each with a lower bound of its keys. In an order by time each range is twice as
+    /// long as the one before, so that the first rows need few batches and all rows few sources.
+    pub fn memory_sources(&self, wanted: &SortedBy) -> Result<Vec<(Key, Range<usize>)>, EngineError> {
+        let (count, by_time) = (self.memory.len(), self.leading_time(wanted));
+        let (mut sources, mut taken) = (Vec::new(), 0);
+        while taken < count {
+            let end = if by_time.is_some() { count.min(2 * taken + 1) } else { count };
+            let batches = if by_time.is_some_and(|by| by.descending) { count - end..count - taken } else { taken..end };
+            let times = self.memory[batches.clone()]
+                .iter()
+                .map(|rows| rows.times)
+                .reduce(|all, times| (all.0.min(times.0), all.1.max(times.1)));
+            sources.push((self.least_key(times.filter(|times| *times != ANY_TIME), wanted)?, batches));
+            taken = end;
+        }
+        Ok(sources)
+    }
+
+    /// The rows of these batches in memory that lie within the bounds, projected.
+    pub async fn memory(&self, batches: Range<usize>) -> Result<Vec<RecordBatch>, EngineError> {
         let within = |batch: &RecordBatch| {
             let mut rows = BooleanBuffer::new_set(batch.num_rows());
             // NULL meets a bound that has neither end.
@@ -98,19 +120,26 @@ impl<D: Disk> Part<D> {
             let projected = batch.project(&self.positions)?;
             filter_record_batch(&projected, &BooleanArray::new(rows, None))
         };
-        let mut batches = self.memory.iter().map(within).collect::<Result<Vec<_>, _>>().map_err(flaw)?;
-        batches.retain(|batch| batch.num_rows() > 0);
-        Ok((self.rows_in_memory, batches))
+        let mut found = Vec::new();
+        for VisibleRows { batch, .. } in &self.memory[batches] {
+            self.chunk.state.borrow().memtable.note_read(batch.num_rows());
+            found.extend(Some(within(batch).map_err(flaw)?).filter(|batch| batch.num_rows() > 0));
+            breathe().await;
+        }
+        Ok(found)
     }
 
-    /// Lower bound of the segment's sort keys, from the manifest alone.
-    pub fn least_key(&self, segment: &LiveSegment<D::File>, wanted: &SortedBy) -> Result<Key, EngineError> {
-        let Some(by) = wanted.columns.first() else { return Ok(Key::default()) };
-        let column = self.schema.columns.get(by.column);
-        let Some(column) = column.filter(|column| Some(column.id) == self.chunk.state.borrow().sort.time) else {
-            return Ok(Key::default());
-        };
-        let end = segment.stored.time.map(|(min, max)| if by.descending { max } else { min });
+    /// The first column of an order, if that is the time.
+    fn leading_time<'a>(&self, wanted: &'a SortedBy) -> Option<&'a SortColumn> {
+        let time = self.schema.position_of(self.deletions.time?)?;
+        wanted.columns.first().filter(|by| by.column == time)
+    }
+
+    /// Lower bound of the sort keys of rows with these times.
+    pub fn least_key(&self, times: Option<(i64, i64)>, wanted: &SortedBy) -> Result<Key, EngineError> {
+        let Some(by) = self.leading_time(wanted) else { return Ok(Key::default()) };
+        let column = &self.schema.columns[by.column];
+        let end = times.map(|(min, max)| if by.descending { max } else { min });
         // A NULL might sort below this key.
         let Some(end) =
             end.filter(|_| column.not_null).and_then(|end| end_of(end, &column.sql_type.arrow(), by.descending))

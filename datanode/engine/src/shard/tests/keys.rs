@@ -18,7 +18,7 @@ async fn open_plain(disk: &SimulatedDisk) -> Shard<SimulatedDisk> {
 }
 
 fn set_key(shard: &Shard<SimulatedDisk>) {
-    let indexes = Indexes { key: vec![ColumnId(3)], columns: vec![ColumnId(3)] };
+    let indexes = Indexes { key: vec![ColumnId(3)], columns: vec![ColumnId(3)], series: None };
     shard.set_indexes(&[(TableId(16_400), indexes)].into());
 }
 

@@ -112,6 +112,8 @@ const LARGE: Scale = Scale { rows_max: 3000, hosts: 2, racks: 1, times: 3 * 3_60
 enum Step {
     Write(Vec<Row>),
     Stage(Vec<Row>, Option<bool>),
+    Delete((i64, i64)),
+    Reorder(Vec<u16>),
     Flush,
     Compress(CompressionOrder),
 }
@@ -146,10 +148,15 @@ fn random_rows(random: &mut ChaCha8Rng, scale: Scale) -> Vec<Row> {
 }
 
 fn random_step(random: &mut ChaCha8Rng, scale: Scale) -> Step {
-    match random.random_range(0..8) {
+    match random.random_range(0..10) {
         0..4 => Step::Write(random_rows(random, scale)),
         4 => Step::Stage(random_rows(random, scale), some_of(random, 0.7, |random| random.random_bool(0.5))),
         7 => Step::Compress(sorted::random_compression(random)),
+        8 => {
+            let first = random.random_range(0..scale.times);
+            Step::Delete((first, first + scale.times / 40))
+        }
+        9 => Step::Reorder([vec![], vec![2], vec![3, 2], vec![4]][random.random_range(0..4)].clone()),
         _ => Step::Flush,
     }
 }
@@ -301,7 +308,7 @@ async fn check_look(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look) {
 
     // Twice: from the file, then from the cache.
     for _ in 0..2 {
-        let search = SeriesSearch::new(look.series.clone());
+        let search = SeriesSearch::new(look.series.clone(), Vec::new());
         let ends = filtered(read(shard, look, &look.bounds, Want::Series(search)).await.0);
         assert_eq!(ends_of(&ends, &look.series), ends_of(&expected, &look.series), "seed {seed}: {look:?}");
     }
@@ -312,6 +319,33 @@ async fn check_look(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look) {
     check_facts(&filtered(rows), facts.unwrap().answers(), &expected, look);
     check_buckets(seed, shard, look, &filtered, &expected).await;
     sorted::check(seed, shard, look, &expected).await;
+    let top = look.top.unwrap_or(Top { count: 700, newest: true });
+    assert_eq!(
+        first_rows(&filtered(read_top(shard, look, top).await), top),
+        first_rows(&expected, top),
+        "seed {seed}: {look:?}"
+    );
+}
+
+fn first_rows(rows: &BTreeSet<Row>, top: Top) -> Vec<Row> {
+    if top.newest {
+        rows.iter().rev().take(top.count).cloned().collect()
+    } else {
+        rows.iter().take(top.count).cloned().collect()
+    }
+}
+
+/// Reads as a top-N does, whose cutoff follows the rows so far.
+async fn read_top(shard: &Shard<SimulatedDisk>, look: &Look, top: Top) -> Vec<Row> {
+    let scan = Scan { columns: vec![0, 1, 2, 3, 4], bounds: look.bounds.clone(), ..scan_at(look.snapshot) };
+    let (mut stream, mut rows) = (shard.scan(scan).unwrap().for_top(TIME, top.newest), Vec::new());
+    while let Some(batch) = stream.next().await {
+        rows.extend(decode(&batch.unwrap()).into_iter().filter(|row| is_within(row, &look.bounds)));
+        let end = first_rows(&once(rows.clone()), top).get(top.count - 1).map(|row| Value::Int(row.0));
+        let (min, max) = if top.newest { (end, None) } else { (None, end) };
+        stream.set_cutoff(Some(Bound { column: TIME, min, max }));
+    }
+    rows
 }
 
 /// A double by SQL's order: NaN equals NaN and is the greatest.
@@ -565,6 +599,18 @@ async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<Look>) {
                 }
             }
             Step::Flush => shard.flush().await.unwrap(),
+            Step::Delete(times) => {
+                let deleted = deletions::delete(sequence, 10 + sequence, times);
+                let written = shard.write(Write { rows: encode(&[]), ..deleted }).await;
+                assert!(matches!(written, Ok(_) | Err(Refusal::Conflict(_))), "{written:?}");
+            }
+            Step::Reorder(columns) => {
+                let series = Some(crate::SeriesColumns {
+                    columns: columns.into_iter().map(ColumnId).collect(),
+                    since: i64::MAX,
+                });
+                shard.set_indexes(&[(series_spec().table, crate::Indexes { series, ..Default::default() })].into());
+            }
             Step::Compress(order) => drop(shard.compress(CHUNK, EPOCH, order).await.unwrap()),
         }
         check_look(seed, &shard, looks.next().unwrap()).await;
@@ -636,7 +682,7 @@ fn last_points_come_from_the_newest_rows_and_then_from_the_cache() {
         let look = |key| async {
             let series = Series { key, time: TIME, ends: Ends { first: false, last: true } };
             let scan = Scan { columns: vec![0, 1, 2, 3, 4], ..scan_at(99) };
-            let mut stream = shard.scan_for(scan, Want::Series(SeriesSearch::new(series))).unwrap();
+            let mut stream = shard.scan_for(scan, Want::Series(SeriesSearch::new(series, Vec::new()))).unwrap();
             let mut rows = Vec::new();
             while let Some(batch) = stream.next().await {
                 rows.extend(decode(&batch.unwrap()));
@@ -658,7 +704,7 @@ fn distinct_series_are_read_once_and_then_known() {
         let series = || Series { key: vec![HOST, RACK], time: TIME, ends: Ends::ANY };
         for bytes_are_read in [true, false] {
             let scan = Scan { columns: vec![HOST], ..scan_at(99) };
-            let mut stream = shard.scan_for(scan, Want::Series(SeriesSearch::new(series()))).unwrap();
+            let mut stream = shard.scan_for(scan, Want::Series(SeriesSearch::new(series(), Vec::new()))).unwrap();
             let mut rows = 0;
             while let Some(batch) = stream.next().await {
                 rows += batch.unwrap().num_rows();
@@ -731,7 +777,7 @@ fn rows_are_decoded_only_where_pieces_do_not_tell() {
             let buckets = Buckets { key: vec![HOST], time: TIME, grid: Some(grid), measures, top: None };
             let search = BucketSearch::new(buckets, None, memory(usize::MAX));
             let first = first_hour.map(|hour| Bound { column: TIME, min: Some(Value::Int(hour)), max: None });
-            let scan = Scan { columns: vec![], bounds: first.into_iter().collect(), ..scan_at(99) };
+            let scan = Scan { columns: vec![], bounds: first.into_iter().collect(), ..scan_at(999) };
             let mut stream = shard.scan_for(scan, Want::Buckets(search)).unwrap();
             assert!(stream.next().await.is_none());
             stream.statistics().rows_scanned
@@ -748,5 +794,7 @@ fn rows_are_decoded_only_where_pieces_do_not_tell() {
             360,
             "the other hours lie outside"
         );
+        shard.write(Write { rows: encode(&[]), ..deletions::delete(2, 99, (HOUR, HOUR)) }).await.unwrap();
+        assert_eq!(decoded(Measure::Min(VALUE), grid(HOUR, 0), None).await, 359, "the hour with a deleted row");
     });
 }

@@ -1,0 +1,30 @@
+//! A table on one shard is aggregated by the node's idle cores too.
+
+use crate::common::Node;
+
+const ROWS: i64 = 600_000;
+
+#[tokio::test]
+async fn workers_see_the_rows_and_raise_the_errors_of_their_shard() {
+    let node = Node::start_with(&["--set", "log.filter=info,meridian_datanode::scan_workers=debug"]);
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (time int8 NOT NULL, v int8) \
+             WITH (tsdb.hypertable, tsdb.partition_column = 'time', tsdb.chunk_interval = 1000000, tsdb.segmentby = '')").await;
+    sql.run(&format!("INSERT INTO t SELECT i, i % 1000 FROM generate_series(1::int8, {ROWS}) i")).await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('t') c").await;
+    sql.run("ALTER TABLE t ADD added int8 DEFAULT 2").await;
+    sql.run("DELETE FROM t WHERE time % 50000 = 7").await;
+    let left = || (1..=ROWS).filter(|i| i % 50_000 != 7);
+    let sum = |parity| left().filter(|i| i % 1000 < 100 && i % 2 == parity).map(|i| 2 * i).sum::<i64>().to_string();
+
+    // The third run has a cached plan, which finishes its groups on the shard.
+    for _ in 0..3 {
+        let sums = sql.rows("SELECT sum(time * added) FROM t WHERE v < 100 GROUP BY v % 2 ORDER BY v % 2").await;
+        assert_eq!(sums, [sum(0), sum(1)]);
+        assert_eq!(sql.one("SELECT count(v + 1) FROM t").await, left().count().to_string());
+        assert_eq!(sql.fail("SELECT max(v / (time - 1)) FROM t").await.0, "22012");
+    }
+    let has_idle_core = std::thread::available_parallelism().unwrap().get() > 1;
+    assert_eq!(node.log().contains("scan worker started"), has_idle_core);
+    node.assert_no_panic();
+}

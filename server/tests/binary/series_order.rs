@@ -1,0 +1,143 @@
+//! Hypertables that nobody has tuned: the choice of their series, and the reads of their newest rows and labels.
+//! A plain table with the same rows gives the expected answers.
+
+use std::time::{Duration, Instant};
+
+use crate::common::{Node, Sql};
+
+const TICKS: &str = "timestamptz '2024-01-01' + i / 400 * interval '30 s'";
+const ALL_DIFFERENT: &str = "timestamptz '2024-01-01' + i * interval '1 s'";
+
+async fn load(sql: &Sql, table: &str, columns: &str, values: &str) {
+    sql.run(&format!("CREATE TABLE {table} (time timestamptz NOT NULL, {columns})")).await;
+    sql.run(&format!("SELECT create_hypertable('{table}', 'time')")).await;
+    sql.run(&format!("INSERT INTO {table} SELECT {values} FROM generate_series(0::int8, 103999) i")).await;
+}
+
+async fn wait_for_layout(sql: &Sql, table: &str, layout: &str) {
+    let query =
+        format!("SELECT series_columns, reason FROM meridian_information.layouts WHERE hypertable_name = '{table}'");
+    sql.wait_for(&query, &[layout]).await;
+}
+
+async fn rows_scanned(sql: &Sql, query: &str) -> u64 {
+    let plan = sql.rows(&format!("EXPLAIN ANALYZE {query}")).await.join("\n");
+    let (before, _) = plan.split_once(" rows scanned").expect(&plan);
+    before.rsplit(' ').next().unwrap().parse().expect(&plan)
+}
+
+async fn assert_same(sql: &Sql, query: &str) {
+    let expected = sql.rows(&query.replace("FROM t", "FROM plain")).await;
+    for cache in ["cold", "warm"] {
+        assert_eq!(sql.rows(query).await, expected, "{cache}: {query}");
+    }
+}
+
+#[tokio::test]
+async fn series_follow_from_keys_indexes_times_and_sizes() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    load(&sql, "noise", "kind int8, v float8", &format!("{ALL_DIFFERENT}, (random() * 500)::int8, random()")).await;
+    load(&sql, "keyed", "site int8, device int8, PRIMARY KEY (time, device)", &format!("{TICKS}, i % 4, i % 400"))
+        .await;
+    wait_for_layout(&sql, "keyed", "{device}|unique key").await;
+    load(
+        &sql,
+        "pairs",
+        "id int8, host int8, metric int8, PRIMARY KEY (id, time)",
+        &format!("{TICKS}, i, i / 8 % 50, i % 8"),
+    )
+    .await;
+    wait_for_layout(&sql, "pairs", "{metric,host}|repeated times").await;
+    let price = "(i * i % 10007 % 50) ^ 7 + i / 5000";
+    load(
+        &sql,
+        "trades",
+        "symbol int8, bid float8, ask float8",
+        &format!("{ALL_DIFFERENT}, i * i % 10007 % 50, {price}, {price} + 1"),
+    )
+    .await;
+    wait_for_layout(&sql, "trades", "{symbol}|size").await;
+
+    sql.run("CREATE INDEX ON noise (kind, time DESC)").await;
+    wait_for_layout(&sql, "noise", "{kind}|index").await;
+    sql.run("ALTER TABLE pairs DROP COLUMN host").await;
+    assert_eq!(sql.one("SELECT count(*), sum(id) FROM pairs WHERE metric = 0").await, "13000|675948000");
+    node.assert_no_panic();
+}
+
+#[tokio::test]
+async fn rows_that_queries_keep_reading_are_flushed_in_series_order() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    load(&sql, "t", "device int8, v int8", &format!("{TICKS}, i % 400, i * i % 1009")).await;
+
+    wait_for_layout(&sql, "t", "{device}|repeated times").await;
+    assert_eq!(rows_scanned(&sql, "SELECT sum(v) FROM t WHERE device = 7").await, 104_000);
+    sql.run("CREATE TABLE plain AS SELECT * FROM t").await;
+    assert_newest_rows(&sql).await;
+
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while rows_scanned(&sql, "SELECT sum(v) FROM t WHERE device = 7").await > 1000 {
+        assert!(Instant::now() < deadline, "one device still costs the rows of all");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    assert_newest_rows(&sql).await;
+    for table in ["t", "plain"] {
+        sql.run(&format!("DELETE FROM {table} WHERE v = 4 OR (device < 3 AND time >= '2024-01-01 02:09')")).await;
+        sql.run(&format!("UPDATE {table} SET v = -1 WHERE v = 9")).await;
+    }
+    assert_newest_rows(&sql).await;
+    node.assert_no_panic();
+}
+
+async fn assert_newest_rows(sql: &Sql) {
+    for query in [
+        "SELECT * FROM t ORDER BY time DESC, device LIMIT 20",
+        "SELECT * FROM t WHERE v < 30 ORDER BY time, device DESC LIMIT 900",
+        "SELECT * FROM t WHERE device = 2 ORDER BY time DESC LIMIT 3",
+        "SELECT device, last(v, time) FROM t WHERE device % 100 = 1 GROUP BY 1 ORDER BY 1",
+        "SELECT device, sum(v) FROM t WHERE time >= '2024-01-01 02:05' GROUP BY 1 ORDER BY 1",
+        "SELECT count(*), sum(v * device) FROM t WHERE time BETWEEN '2024-01-01 02:06' AND '2024-01-01 02:08'",
+        "SELECT time_bucket('1 day', time), count(*), sum(v), min(v) FROM t GROUP BY 1",
+    ] {
+        assert_same(sql, query).await;
+    }
+}
+
+#[tokio::test]
+async fn the_label_index_finds_what_a_scan_finds() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run(
+        "CREATE TABLE t (time timestamptz NOT NULL, labels jsonb, v int8) \
+             WITH (tsdb.hypertable, tsdb.partition_column = 'time', tsdb.segmentby = 'labels')",
+    )
+    .await;
+    sql.run(
+        r#"INSERT INTO t SELECT timestamptz '2024-01-01' + i * interval '1 s', labels::jsonb, 1 << n::int
+        FROM generate_series(1, 3) i, unnest(ARRAY['{"a": "1"}', '{"a": 1}', '{"a": 1.0, "b": "x"}', '{"b": "1"}',
+            '{"a": "x\"y"}', '{"a": [1], "b": "x"}', '{"a": null}', '{"a": "null"}', '{}', '["a"]', NULL])
+        WITH ORDINALITY s(labels, n)"#,
+    )
+    .await;
+    sql.run("CREATE TABLE plain AS SELECT * FROM t; SELECT compress_chunk(c) FROM show_chunks('t') c").await;
+    for condition in [
+        "labels ->> 'a' = '1'",
+        "labels ->> 'a' <> '1'",
+        "'null' = labels ->> 'a'",
+        "labels ->> 'a' = '1' OR labels ->> 'b' = 'x'",
+        "labels ->> 'a' = '1' OR labels ? 'b'",
+        "labels ->> 0 = 'a'",
+        "labels ->> 'a' NOT IN ('1', '2', '3', '4')",
+        r#"labels ->> 'a' IN ('x"y', '[1]', '1.0', '')"#,
+        r#"labels @> '{"a": 1, "b": "x"}'"#,
+        r#"labels @> '{"a": "1"}'"#,
+        r#"labels <@ '{"a": "1"}'"#,
+        "labels @> '{}'",
+    ] {
+        assert_same(&sql, &format!("SELECT sum(v) FROM t WHERE {condition}")).await;
+        assert_same(&sql, &format!("SELECT v FROM t WHERE {condition} ORDER BY 1")).await;
+        assert_same(&sql, &format!("SELECT last(v, time) FROM t WHERE {condition} GROUP BY labels ORDER BY 1")).await;
+    }
+}
