@@ -1,6 +1,6 @@
 //! The series layouts of hypertables. A layout follows its table's definition, and never refuses a change of it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -14,6 +14,8 @@ use super::{Catalog, Outcome};
 
 /// Newest chunk intervals that are rewritten into a new order. The newest one may have only just begun.
 const REWRITTEN_INTERVALS: usize = 2;
+/// Most intervals that are rewritten: room for some stray times, but not for the years after a backfilled chunk.
+const REWRITTEN_INTERVALS_MAX: usize = 8;
 
 impl Catalog {
     /// Stores the choice of a data node. The first one wins.
@@ -71,9 +73,18 @@ impl Catalog {
         if self.is_being_restored(table) {
             return hypertable.series.clone();
         }
-        let (columns, reason) = declared_series(hypertable).or_else(|| kept_choice(before.unwrap_or(table), table))?;
+        let (columns, reason) = match (declared_series(hypertable), kept_choice(before.unwrap_or(table), table)) {
+            (Some((keys, SeriesReason::SpaceKey)), Some(choice)) if keys.iter().all(|key| choice.0.contains(key)) => {
+                choice
+            }
+            (declared, choice) => declared.or(choice)?,
+        };
+        let adds_key =
+            before.and_then(Table::hypertable).is_some_and(|before| before.space.len() < hypertable.space.len());
         let since = match before.and_then(Table::hypertable).filter(|before| before.series_columns() == columns) {
             Some(before) => before.series.as_ref().map_or(TimeUs::NEG_INFINITY, |series| series.since),
+            // Compressed chunks keep their order, and only data nodes know which chunks those are.
+            None if adds_key && hypertable.compression.is_some() => self.end_of_recent_chunks(table.id),
             None => self.rewritten_since(table.id),
         };
         Some(SeriesLayout { columns, reason, since })
@@ -81,8 +92,22 @@ impl Catalog {
 
     fn rewritten_since(&self, table: TableId) -> TimeUs {
         let starts: BTreeSet<TimeUs> = self.chunks_of(table).map(|chunk| chunk.range.start).collect();
-        let has_older = starts.len() > REWRITTEN_INTERVALS;
-        starts.into_iter().nth_back(REWRITTEN_INTERVALS - 1).filter(|_| has_older).unwrap_or(TimeUs::NEG_INFINITY)
+        // Stray rows in the far future have the newest intervals, while writers are at the last created chunk.
+        let last_created = self.chunks_of(table).max_by_key(|chunk| chunk.id);
+        let intervals = last_created.map_or(0, |chunk| starts.range(chunk.range.start..).count());
+        let is_backfill = intervals > REWRITTEN_INTERVALS_MAX;
+        let intervals = if is_backfill { REWRITTEN_INTERVALS } else { intervals.max(REWRITTEN_INTERVALS) };
+        let has_older = starts.len() > intervals;
+        starts.into_iter().nth_back(intervals - 1).filter(|_| has_older).unwrap_or(TimeUs::NEG_INFINITY)
+    }
+
+    /// The end of the recent intervals that follow each other. Stray times after a gap do not count.
+    fn end_of_recent_chunks(&self, table: TableId) -> TimeUs {
+        let since = self.rewritten_since(table);
+        let ends: BTreeMap<_, _> = self.chunks_of(table).map(|chunk| (chunk.range.start, chunk.range.end)).collect();
+        let mut recent = ends.range(since..);
+        let first = recent.next().map_or(since, |(_, end)| *end);
+        recent.fold(first, |reached, (start, end)| if *start == reached { *end } else { reached })
     }
 
     fn put_series(&mut self, table: &Table, hypertable: &Hypertable, series: Option<SeriesLayout>) {
@@ -114,7 +139,7 @@ fn kept_choice(before: &Table, table: &Table) -> Option<(Vec<ColumnId>, SeriesRe
 #[cfg(test)]
 mod tests {
     use meridian_proto::SqlType;
-    use meridian_proto::command::Command;
+    use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
     use meridian_proto::schema::Column;
 
     use super::super::tests::{Lab, WEEK, compress, create_hypertable, create_table};
@@ -196,10 +221,44 @@ mod tests {
     }
 
     #[test]
-    fn a_series_column_with_a_hash_is_advised_as_the_space_key_of_a_large_chunk() {
+    fn a_late_key_keeps_a_choice_that_contains_it_and_promises_no_order_of_compressed_chunks() {
+        for (choice, has_compression, expected) in [
+            (&[RACK, HOST][..], true, (vec![RACK, HOST], SeriesReason::Size, TimeUs(WEEK))),
+            (&[RACK], false, (vec![HOST], SeriesReason::SpaceKey, TimeUs(WEEK))),
+            (&[RACK], true, (vec![HOST], SeriesReason::SpaceKey, TimeUs(3 * WEEK))),
+        ] {
+            let mut lab = lab(ClusterVersion::SECOND, &[], 3);
+            choose(&mut lab, choice).unwrap();
+            if has_compression {
+                lab.ok(compress("cpu", &[]));
+            }
+            lab.ok(Command::ChangeDimensions(ChangeDimensions {
+                namespace: "public".into(),
+                table: "cpu".into(),
+                change: DimensionChange::Slots(vec![("host".into(), Some(2))]),
+                sealed: vec![],
+            }));
+            assert_eq!(series(&lab), Some(expected));
+        }
+    }
+
+    #[test]
+    fn the_written_interval_is_rewritten_despite_stray_times_unless_it_is_a_backfill() {
+        for (weeks, since) in [(&[5000, 5050, 20][..], 20), (&[-1], 18)] {
+            let mut lab = lab(ClusterVersion::SECOND, &[], 20);
+            for week in weeks {
+                lab.allocate(&[("cpu", 0, week * WEEK)]);
+            }
+            choose(&mut lab, &[HOST]).unwrap();
+            assert_eq!(series(&lab).unwrap().2, TimeUs(since * WEEK));
+        }
+    }
+
+    #[test]
+    fn the_last_series_column_with_a_hash_is_advised_as_the_space_key_of_a_large_chunk() {
         let mut lab = lab(ClusterVersion::SECOND, &[], 0);
         let large = lab.allocate(&[("cpu", 0, 0), ("cpu", 0, WEEK)]);
-        choose(&mut lab, &[ColumnId(5), RACK]).unwrap();
+        choose(&mut lab, &[HOST, RACK, ColumnId(5)]).unwrap();
         assert!(lab.catalog.unkeyed_tables(&[]).is_empty());
         let advice = lab.catalog.unkeyed_tables(&large);
         assert_eq!(advice.iter().map(|table| (&*table.column, table.partitions)).collect::<Vec<_>>(), [("rack", 16)]);

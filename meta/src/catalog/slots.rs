@@ -126,7 +126,9 @@ impl Catalog {
         let hypertable = table.hypertable().filter(|hypertable| hypertable.space.is_empty())?;
         let keys = || table.constraints.iter().filter(|constraint| constraint.key().is_some());
         let is_allowed = |id: &ColumnId| *id != hypertable.time_column && keys().all(|key| key.columns.contains(id));
-        let candidates = hypertable.series_columns().into_iter().chain(keys().flat_map(|key| key.columns.clone()));
+        // Series columns usually go from few values to many, and a space key needs many.
+        let candidates =
+            hypertable.series_columns().into_iter().rev().chain(keys().flat_map(|key| key.columns.clone()));
         let mut columns = candidates.filter(is_allowed).filter_map(|id| table.schema.column(id));
         let column = columns.find(|column| hash_class(&column.sql_type).is_some())?;
         (self.cluster_version() >= ClusterVersion::SECOND).then_some(wire::NarrowTable {

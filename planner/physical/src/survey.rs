@@ -51,6 +51,18 @@ pub struct Surveyor {
     pub sizes: Arc<dyn ChunkMaintenance>,
     pub context: Arc<TaskContext>,
     pub statistics: Arc<StatisticsCache>,
+    /// Whether the source reads at a snapshot that was taken for this statement.
+    pub has_fresh_snapshot: bool,
+}
+
+/// The chunks that a survey would read.
+struct CountedChunks<'a> {
+    chosen: Vec<&'a Chunk>,
+    /// Rows of the chosen chunks.
+    counted: u64,
+    /// Estimated rows of the whole table.
+    rows: f64,
+    has_tiered_rows: bool,
 }
 
 impl Surveyor {
@@ -99,19 +111,18 @@ impl Surveyor {
         Entry { known, refresh: task.map(drop).boxed().shared(), started, version }
     }
 
-    /// Some chunks of a table, their rows, and the estimated rows of the whole table.
-    async fn count(&self, table: &Table) -> Result<(Vec<&Chunk>, u64, f64)> {
+    async fn count(&self, table: &Table) -> Result<CountedChunks<'_>> {
         let all: Vec<_> = self.view.chunks_of(table.id).filter(|chunk| chunk.state == ChunkState::Active).collect();
         let chosen: Vec<&Chunk> = spread(all.len()).map(|at| all[at].as_ref()).collect();
         let sizes = self.sizes.sizes(chosen.iter().map(|chunk| chunk.id).collect()).await.map_err(external)?;
         let counted: u64 = sizes.values().map(|size| size.rows).sum();
         let rows = counted as f64 * all.len() as f64 / chosen.len().max(1) as f64;
-        Ok((chosen, counted, rows))
+        Ok(CountedChunks { chosen, counted, rows, has_tiered_rows: sizes.values().any(|size| size.tiered_rows > 0) })
     }
 
     async fn take(&self, table: &Arc<Table>) -> Result<()> {
         let Self { view, statistics, .. } = self;
-        let (chosen, counted, rows) = self.count(table).await?;
+        let CountedChunks { chosen, counted, rows, .. } = self.count(table).await?;
         if !statistics.of(table).is_some_and(|known| known.holds(rows, Instant::now())) {
             let known = self.survey(table, &chosen, counted, rows).await?;
             statistics.keep(table.id, known, |id| view.table(id).is_some());
@@ -155,13 +166,15 @@ impl Surveyor {
 impl BackgroundSurvey for Surveyor {
     fn request(&self, table: &Arc<Table>) {
         let Ok(runtime) = Handle::try_current() else { return };
-        if !self.statistics.admit_request(table.id, Instant::now()) {
+        // An old snapshot would pair today's row count with the values of its time, for all sessions.
+        if !self.has_fresh_snapshot || !self.statistics.admit_request(table.id, Instant::now()) {
             return;
         }
         let (surveyor, table) = (self.clone(), Arc::clone(table));
         runtime.spawn(async move {
             let counted = timeout(REFRESH_TIMEOUT, surveyor.count(&table)).await;
-            if matches!(counted, Ok(Ok((.., rows))) if rows >= LARGE_TABLE_ROWS_MIN) {
+            // Reads from the tier are slow and billed, and a sample without its rows would mislead joins.
+            if matches!(counted, Ok(Ok(chunks)) if chunks.rows >= LARGE_TABLE_ROWS_MIN && !chunks.has_tiered_rows) {
                 surveyor.refresh_one(&table).await;
             }
         });

@@ -110,6 +110,8 @@ impl Session {
             sizes: committed,
             context: self.gateway.tasks_for(Texts::None),
             statistics: Arc::clone(&self.gateway.statistics),
+            has_fresh_snapshot: stamp.snapshot.0 != 0
+                && self.transaction.as_ref().is_none_or(|open| open.kept_snapshot().is_none()),
         };
         self.with_code(StatementCatalog {
             surveyor: Arc::new(surveyor),

@@ -196,6 +196,7 @@ impl Bench {
             sizes: Arc::clone(&source) as Arc<dyn ChunkMaintenance>,
             context: Arc::default(),
             statistics: Arc::default(),
+            has_fresh_snapshot: true,
         };
         let catalog = StatementCatalog {
             surveyor: Arc::new(surveyor),

@@ -217,8 +217,14 @@ async fn a_table_with_large_chunks_gets_a_space_key_if_its_keys_allow_it() {
         assert!(plan.contains("create_hypertable") && !plan.contains("add_dimension"), "{plan}");
     }
     source.run("DROP INDEX public.once").await;
+    let settings = "timescaledb_information.compression_settings";
+    source.run(&format!("INSERT INTO {settings} VALUES ('public', 'conditions', 'temperature', 2)")).await;
+    let plan = import(&postgres, &to, "--dry-run").stdout;
+    assert!(plan.contains("'temperature', 32,"), "{plan}");
+    source.run(&format!("DELETE FROM {settings} WHERE attname = 'temperature'")).await;
+    source.run("ANALYZE _timescaledb_internal._hyper_1_1_chunk").await;
     check(&import(&postgres, &to, ""), 1, &["gets the space key device", "conditions | 3 | 6 | 6"]);
     let keys = "SELECT column_name, num_partitions FROM timescaledb_information.dimensions \
                 WHERE hypertable_name = 'conditions' AND dimension_type = 'Space'";
-    assert_eq!(target.one(keys).await, "device|64");
+    assert_eq!(target.one(keys).await, "device|16");
 }

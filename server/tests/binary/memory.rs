@@ -184,6 +184,8 @@ async fn groups_that_outgrow_their_shard_are_answered_each_time() {
     let small = Small::start().await;
     small.sql.run("CREATE TABLE t (time timestamptz NOT NULL, device int, v float8)").await;
     small.sql.run("SELECT create_hypertable('t', 'time')").await;
+    // A choice of series columns would run in the background, and count towards the peaks.
+    small.sql.run("ALTER TABLE t SET (timescaledb.compress, timescaledb.segmentby = '')").await;
     let rows = "timestamptz '2024-01-01' + i * interval '1 s', i % 500, i FROM generate_series(1, 400000) i";
     small.sql.run(&format!("INSERT INTO t SELECT {rows}")).await;
     for (groups, expected) in [

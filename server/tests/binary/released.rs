@@ -102,6 +102,18 @@ async fn the_tier_the_backup_and_the_points_of_3af33f2a_serve_in_both_cluster_ve
     node.assert_no_panic();
 }
 
+#[test]
+#[ignore = "second suite: needs psql"]
+fn an_empty_segmentby_gives_a_notice_until_the_upgrade_is_finalized() {
+    let (folder, node) = open(&releases().join("3af33f2a/routines.tar.zst"));
+    let script = folder.path().join("segmentby.sql");
+    let create = "CREATE TABLE by_time (time timestamptz NOT NULL) WITH (tsdb.hypertable, tsdb.segmentby = '')";
+    std::fs::write(&script, format!("{create}; DROP TABLE by_time;")).unwrap();
+    assert!(read(&node, &script).contains("an empty segmentby is not stored"));
+    finalize(&node);
+    assert!(!read(&node, &script).contains("segmentby is not stored"));
+}
+
 /// `routines.sql` beside the archive has the definitions.
 #[tokio::test]
 async fn routines_and_triggers_keep_their_grammar_until_they_are_replaced() {

@@ -261,3 +261,20 @@ async fn compression_merges_old_commits_and_ends_their_snapshots() {
     sql.run("DELETE FROM many WHERE device > 0").await;
     assert_eq!(sql.one("SELECT count(*) FROM many").await, sql.one("SELECT count(*) FROM one WHERE device = 0").await);
 }
+
+#[tokio::test]
+async fn a_group_by_starts_no_survey_of_tiered_chunks() {
+    let tier = Tier::new(&[]);
+    let node = Node::start_with(&tier.flags());
+    let sql = node.connect().await;
+    for table in ["m", "recent"] {
+        sql.run(&format!("CREATE TABLE {table} (time int NOT NULL, device int)")).await;
+        sql.run(&format!("SELECT create_hypertable('{table}', 'time', 'device', 2, chunk_time_interval => 200000)"))
+            .await;
+        sql.run(&format!("INSERT INTO {table} SELECT n, n % 50 FROM generate_series(1, 105000) n")).await;
+        sql.run(TIER_ALL).await;
+        sql.run(&format!("EXPLAIN (COSTS OFF) SELECT device, sum(time) FROM {table} GROUP BY 1")).await;
+    }
+    sql.wait_for("SELECT reltuples > 0 FROM pg_class WHERE relname = 'recent'", &["t"]).await;
+    assert_eq!(sql.one("SELECT reltuples FROM pg_class WHERE relname = 'm'").await, "-1");
+}

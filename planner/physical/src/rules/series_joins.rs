@@ -14,11 +14,12 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use meridian_fragment::{ChunkScanExec, EachSlotExec, SeriesCondition, SeriesJoinExec, TreeWalk, Want};
-use meridian_fragment::{check_allowed, encode, with_condition};
+use meridian_fragment::{SeriesOrder, check_allowed, encode, sorted_rows, with_condition};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::SpaceDimension;
 
 use self::conditions::condition_of;
+use super::choose_leaf::order_of;
 use super::needs::Needs;
 use super::push_down::for_shards;
 use super::series_length::prefers_hash_join;
@@ -133,6 +134,22 @@ impl Side<'_> {
         let Some(rows) = rows.filter(|rows| is_scan(rows) && check_allowed(rows).is_ok()) else { return Ok(None) };
         Ok(Some(in_one_partition(Arc::new(self.scan.with_fragment(rows)?), Some(order))))
     }
+
+    /// Like `merged`, but sorts the rows that were in order until a data node chose series columns.
+    fn merged_or_resorted(&self, order: &LexOrdering) -> Result<Option<Plan>> {
+        let (merged, table) = (self.merged(order)?, self.scan.table());
+        let series = table.hypertable().and_then(|hypertable| hypertable.series.as_ref());
+        if merged.is_some() || !series.is_some_and(|series| series.reason.is_automatic()) {
+            return Ok(merged);
+        }
+        let by_time = SeriesOrder { time: order_of(table, self.scan.targets()).time, ..SeriesOrder::default() };
+        if !sorted_rows(&self.rows, order, &by_time)?.is_some_and(|rows| is_scan(&rows) && check_allowed(&rows).is_ok())
+        {
+            return Ok(None);
+        }
+        let rows = in_one_partition(Arc::new(self.scan.with_fragment(Arc::clone(&self.rows))?), None);
+        Ok(Some(Arc::new(SortExec::new(order.clone(), rows))))
+    }
 }
 
 fn is_scan(rows: &Plan) -> bool {
@@ -169,7 +186,7 @@ fn of_hash_join(join: &HashJoinExec) -> Result<Option<Plan>> {
     if edges(&on) < 2 || on.equal_time().is_some() {
         return Ok(None);
     }
-    let Some(inner) = inner.merged(&order)? else { return Ok(None) };
+    let Some(inner) = inner.merged_or_resorted(&order)? else { return Ok(None) };
     let merged = outer.as_ref().zip(outer_order.as_ref()).map(|(outer, order)| outer.merged(order)).transpose()?;
     let outer = merged.flatten().unwrap_or_else(|| {
         let rows = in_one_partition(Arc::clone(rows), None);

@@ -37,7 +37,7 @@ pub(super) fn useful_order(mut order: SeriesOrder, plan: &Plan, scan: &RemoteSca
 /// Whether a join on the space keys of these scans should stay a hash join.
 pub(super) fn prefers_hash_join(join: &HashJoinExec, on: &SeriesCondition, scans: [&RemoteScanExec; 2]) -> bool {
     // A hash join would try all pairs of a series for a range of times, and some series may be long.
-    if on.from.is_some() && on.to.is_some() && on.equal_time().is_none() {
+    if (on.from.is_some() || on.to.is_some()) && on.equal_time().is_none() {
         return false;
     }
     let tables = scans.into_iter().flat_map(RemoteScanExec::surveyed_tables);

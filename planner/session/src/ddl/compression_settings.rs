@@ -104,10 +104,15 @@ impl DdlExecutor<'_> {
         }
         // RESET also empties the list, but leaves the series columns to the data nodes.
         let is_stated = if options.segment_by.is_some() { !options.is_reset } else { hypertable.is_by_time_alone() };
-        let is_by_time_alone = is_stated
+        let wants_time_alone = is_stated
             && hypertable.space.is_empty()
-            && compression.as_ref().is_some_and(|compression| compression.segment_by.is_empty())
-            && catalog.view.cluster_version() >= ClusterVersion::SECOND;
+            && compression.as_ref().is_some_and(|compression| compression.segment_by.is_empty());
+        let is_by_time_alone = wants_time_alone && catalog.view.cluster_version() >= ClusterVersion::SECOND;
+        if wants_time_alone && !is_by_time_alone {
+            let message = "an empty segmentby is not stored before the upgrade is finalized";
+            let hint = "Set it again afterwards, or series columns may be chosen automatically.";
+            self.session.environment().tell("NOTICE", message.to_owned(), Some(hint));
+        }
         let command =
             SetCompression { namespace: table.namespace.clone(), table: table.name.clone(), change, is_by_time_alone };
         let mut shown = Hypertable { compression, ..hypertable.clone() };
