@@ -43,7 +43,7 @@ mod replication;
 mod renewals;
 mod statement_error;
 mod read_locks;
-mod scan_workers;
+mod scan_threads;
 mod scan;
 mod seal;
 mod maintenance;

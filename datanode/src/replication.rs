@@ -114,7 +114,7 @@ impl Replication {
             () = self.proposals.send_for_ever(&self.peers) => {}
             () = Arc::clone(&self.peers.roles).follow_catalog() => {}
             () = indexes::follow(&self.peers.cluster.catalog, self.peers.roles.shards()) => {}
-            () = propose_for_ever(&self.peers.cluster, self.peers.roles.shards(), &self.peers.roles.writes) => {}
+            () = propose_for_ever(&self.peers.cluster, &self.peers.roles) => {}
         }
     }
 

@@ -42,7 +42,7 @@ use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, Slot, TableId, Transact
 use crate::bridge::Place;
 use crate::read_locks::ReadLock;
 use crate::request::ChunkRef;
-use crate::scan_workers::{BusyCore, ROWS_PER_WORKER, ScanWorkers};
+use crate::scan_threads::{BusyCore, ROWS_PER_THREAD, ScanThreads};
 use crate::statement_error::refusal_of;
 
 /// Batches in flight between a leaf and the plan above it: one is read while another is processed.
@@ -175,7 +175,7 @@ pub async fn run_scan(
     let batch_rows = if keeps_top(&work.plan) { TOP_BATCH_ROWS } else { BATCH_ROWS_MAX };
     let context = task_context(source, Arc::clone(&work.runtime), batch_rows);
     let core = Some(BusyCore::take());
-    let (stream, workers) = start_plan(&shard, &work, context).map_err(|error| refusal_of(&error))?;
+    let (stream, threads) = start_plan(&shard, &work, context).map_err(|error| refusal_of(&error))?;
 
     let statistics = RefCell::new(ScanStatistics::default());
     let group_memory = Rc::new(MemoryConsumer::new("groups").register(&work.runtime.memory_pool));
@@ -187,7 +187,7 @@ pub async fn run_scan(
         results: &results,
         statistics: &statistics,
         group_memory: Rc::clone(&group_memory),
-        workers: RefCell::new(workers),
+        threads: RefCell::new(threads),
     };
     let reading = pin!(asked.stream().for_each_concurrent(None, |request| reader.answer(request)));
     // Registered as able to spill, although it only sends: a client that stops reading must not use up the memory that
@@ -212,11 +212,11 @@ fn start_plan(
     shard: &Shard,
     work: &ScanWork,
     context: Arc<TaskContext>,
-) -> DataFusionResult<(SendableRecordBatchStream, Option<ScanWorkers>)> {
+) -> DataFusionResult<(SendableRecordBatchStream, Option<ScanThreads>)> {
     let stored: u64 = work.chunks.iter().map(|read| shard.stored_rows(read.chunk)).sum();
-    let (plan, workers) =
-        if stored >= 2 * ROWS_PER_WORKER { ScanWorkers::split(&work.plan, &context)?.unzip() } else { (None, None) };
-    Ok((meridian_fragment::execute(paced(plan.as_ref().unwrap_or(&work.plan))?, context)?, workers))
+    let (plan, threads) =
+        if stored >= 2 * ROWS_PER_THREAD { ScanThreads::split(&work.plan, &context)?.unzip() } else { (None, None) };
+    Ok((meridian_fragment::execute(paced(plan.as_ref().unwrap_or(&work.plan))?, context)?, threads))
 }
 
 /// Sends all rows except the last few. Returns the number of all rows, and the rows not sent. An aggregate returns all
@@ -380,8 +380,8 @@ struct LeafReader<'a> {
     results: &'a flume::Sender<RecordBatch>,
     statistics: &'a RefCell<ScanStatistics>,
     group_memory: Rc<MemoryReservation>,
-    /// The workers, until the only leaf of their fragment takes them.
-    workers: RefCell<Option<ScanWorkers>>,
+    /// The threads, until the only leaf of their fragment takes them.
+    threads: RefCell<Option<ScanThreads>>,
 }
 
 /// The plan wants no more rows.
@@ -411,7 +411,7 @@ impl LeafReader<'_> {
         // need all of it, so plain rows are read.
         let want = if bounds.len() == open.bounds.len() { self.engine_want(&open) } else { Want::default() };
         let mut facts = if let Want::Facts(facts) = &want { Some(Facts::new(facts.clone())) } else { None };
-        let (top, mut workers) = (top_rows(&open.part.plan), self.workers.take());
+        let (top, mut threads) = (top_rows(&open.part.plan), self.threads.take());
         let step = open.part.plan.downcast_ref::<SurveyExec>().map_or(1, |survey| survey.steps().row_groups);
         let chunks = self.chunks_for(&open, &want, top.as_ref());
         for (at, chunk) in chunks.iter().copied().enumerate() {
@@ -430,7 +430,7 @@ impl LeafReader<'_> {
                     self.read_chunk(
                         stream.sampled(step, place).counted_in(&self.memory),
                         top.as_ref(),
-                        workers.as_mut(),
+                        threads.as_mut(),
                         &open,
                     )
                     .await
@@ -547,21 +547,21 @@ impl LeafReader<'_> {
         &self,
         mut stream: ScanStream,
         top: Option<&TopRows>,
-        mut workers: Option<&mut ScanWorkers>,
+        mut threads: Option<&mut ScanThreads>,
         open: &Open,
     ) -> Result<Option<Facts>, Enough> {
         if let Some(top) = top {
             stream = stream.for_top(top.column, top.is_descending);
         }
-        if workers.is_some() {
+        if threads.is_some() {
             stream.return_after_each_read();
         }
         let mut counted = ScanStatistics::default();
         while let Some(batch) = stream.next_batch().await {
             self.count(&mut counted, stream.statistics());
             let rows_scanned = self.statistics.borrow().rows_scanned;
-            if let Some(workers) = &mut workers
-                && let Err(refusal) = workers.feed(&mut stream, rows_scanned).await
+            if let Some(threads) = &mut threads
+                && let Err(refusal) = threads.feed(&mut stream, rows_scanned).await
             {
                 self.hand_over(open, Err(refusal)).await?;
             }

@@ -17,7 +17,8 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 
 use crate::bridge::{Lane, ShardHandle};
-use crate::write_clock::WriteClock;
+use crate::replica_roles::ReplicaRoles;
+use crate::request::ChunkRef;
 
 /// Rows of a chunk at the first attempt. Fewer are scanned in milliseconds in any order.
 const FIRST_ATTEMPT_ROWS: u64 = 100_000;
@@ -46,12 +47,12 @@ impl Attempts {
     }
 }
 
-pub async fn propose_for_ever(cluster: &Cluster, shards: &[ShardHandle<Shard>], writes: &WriteClock) {
+pub async fn propose_for_ever(cluster: &Cluster, roles: &ReplicaRoles) {
     let mut undecided = Undecided::new();
     for tick in (0..IDLE_TICKS).cycle() {
         tokio::time::sleep(TICK).await;
         let view = cluster.catalog.current();
-        if view.cluster_version() < ClusterVersion::SECOND || (tick > 0 && !writes.is_busy()) {
+        if view.cluster_version() < ClusterVersion::SECOND || (tick > 0 && !roles.writes.is_busy()) {
             continue;
         }
         let attempt_of = |table: &Arc<Table>| {
@@ -61,8 +62,8 @@ pub async fn propose_for_ever(cluster: &Cluster, shards: &[ShardHandle<Shard>], 
             (table.id, (Arc::clone(table), known.map(|(_, attempts)| attempts).unwrap_or_default()))
         };
         undecided = view.tables().filter(|table| is_undecided(table)).map(attempt_of).collect();
-        for shard in shards {
-            attempt_on(cluster, shard, &mut undecided).await;
+        for shard in roles.shards() {
+            attempt_on(cluster, roles, shard, &mut undecided).await;
         }
     }
 }
@@ -71,7 +72,7 @@ fn is_undecided(table: &Table) -> bool {
     table.hypertable().is_some_and(|hypertable| hypertable.series.is_none() && hypertable.space.is_empty())
 }
 
-async fn attempt_on(cluster: &Cluster, shard: &ShardHandle<Shard>, undecided: &mut Undecided) {
+async fn attempt_on(cluster: &Cluster, roles: &ReplicaRoles, shard: &ShardHandle<Shard>, undecided: &mut Undecided) {
     let tables: Vec<TableId> = undecided.keys().copied().collect();
     if tables.is_empty() {
         return;
@@ -81,7 +82,7 @@ async fn attempt_on(cluster: &Cluster, shard: &ShardHandle<Shard>, undecided: &m
     for (id, (rows, chunk)) in shard.call(Lane::Control, list).await.unwrap_or_default() {
         let Some((table, attempts)) = undecided.get_mut(&id) else { continue };
         if attempts.is_due(rows) {
-            let failure = attempt(cluster, shard, table, chunk)
+            let failure = attempt(cluster, roles, table, chunk)
                 .await
                 .err()
                 .inspect(|error| debug!(table = table.name, %error, "could not choose series columns"));
@@ -95,7 +96,11 @@ async fn attempt_on(cluster: &Cluster, shard: &ShardHandle<Shard>, undecided: &m
     }
 }
 
-async fn attempt(cluster: &Cluster, shard: &ShardHandle<Shard>, table: &Table, chunk: ChunkId) -> Result<(), Refusal> {
+async fn attempt(cluster: &Cluster, roles: &ReplicaRoles, table: &Table, chunk: ChunkId) -> Result<(), Refusal> {
+    let view = cluster.catalog.current();
+    let Some(epoch) = view.chunk(chunk).map(|chunk| chunk.epoch) else { return Ok(()) };
+    // A chunk gets its table's new schema only when it is used.
+    let shard = roles.local_chunk(&view, ChunkRef { chunk, epoch }).await?.shard;
     let (schema_version, declared) = (table.schema.version, declared_candidates(table));
     let choose = move |shard: Shard| async move { shard.choose_series(chunk, schema_version, declared).await };
     let Some(chosen) = shard.call(Lane::Scan, choose).await? else { return Ok(()) };

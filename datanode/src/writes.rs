@@ -251,7 +251,7 @@ impl ShardWrite {
 
     /// `None`: the chunk lacks outcomes.
     fn append(&self, shard: &Shard, key_locks: KeyLocks) -> Result<Option<Appended>, Refusal> {
-        // R46: before the locks are checked. Whoever gets them afterwards then searches on the shard, behind this append.
+        // R46: before the locks are checked. Their next holder then searches on the shard, behind this append.
         self.locks.forget_time_ceiling(self.write.chunk);
         let had_locks = !self.is_orphan && self.holds_locks(&key_locks);
         // R21: another transaction may have taken the keys since. A write that is in the log already stands.

@@ -91,7 +91,7 @@ mod sdk;
 mod security;
 mod sequences;
 mod sessions;
-mod scan_workers;
+mod scan_threads;
 mod series_order;
 mod settled_stages;
 mod short_series;

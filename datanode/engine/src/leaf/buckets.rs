@@ -426,7 +426,7 @@ fn end_of(times: &[i64], from: usize, end: usize, guess: usize, (first, last): (
     from + within.iter().position(|time| !is_in(time)).unwrap_or(within.len())
 }
 
-/// Whether all times surely lie in a range with both ends. Sign bits replace comparisons, so that the loop is vectorised.
+/// Whether all times surely lie in a range with both ends. Sign bits replace comparisons, so the loop is vectorised.
 fn are_all_within(times: &[i64], first: i64, last: i64) -> bool {
     times.iter().fold(0, |signs, time| signs | time.wrapping_sub(first) | last.wrapping_sub(*time)) >= 0
 }

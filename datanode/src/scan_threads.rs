@@ -1,5 +1,5 @@
 //! Threads that decode and aggregate row groups for a long scan, on cores that no other scan uses. The shard still
-//! reads the files and decides which rows are visible, so a worker shares nothing with it but two channels.
+//! reads the files and decides which rows are visible, so a thread shares nothing with it but two channels.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -26,22 +26,22 @@ use tracing::debug;
 
 use crate::bridge::{STACK_BYTES, core_count, leave_pinned_core};
 
-/// Rows that a scan reads before each further worker: some milliseconds, beside 100 us for a thread. Meanwhile the
+/// Rows that a scan reads before each further thread: some milliseconds, beside 100 us for its start. Meanwhile the
 /// query's scans on other shards have begun, and count as busy.
-pub(crate) const ROWS_PER_WORKER: u64 = 128 << 10;
-/// Row groups that wait for each worker, so that none runs dry while the shard decodes its own.
-const QUEUED_PER_WORKER: usize = 2;
+pub(crate) const ROWS_PER_THREAD: u64 = 128 << 10;
+/// Row groups that wait for each thread, so that none runs dry while the shard decodes its own.
+const QUEUED_PER_THREAD: usize = 2;
 
-/// Running scans and workers of this process.
+/// Running scans and threads of this process.
 static BUSY: AtomicUsize = AtomicUsize::new(0);
 
 type Plan = Arc<dyn ExecutionPlan>;
 
-/// The workers of one scan. Dropping this ends their input.
-pub(crate) struct ScanWorkers {
-    worker: Worker,
+/// The threads of one scan. Dropping this ends their input.
+pub(crate) struct ScanThreads {
+    thread: ScanThread,
     queue: flume::Sender<EncodedRows>,
-    /// The memory of each running worker.
+    /// The memory of each running thread.
     permits: Vec<Permit>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct ScanWorkers {
 pub(crate) struct BusyCore(());
 
 #[derive(Clone)]
-struct Worker {
+struct ScanThread {
     partial: Plan,
     runtime: Arc<RuntimeEnv>,
     row_groups: flume::Receiver<EncodedRows>,
@@ -58,8 +58,8 @@ struct Worker {
 
 struct QueuedRows(flume::Receiver<EncodedRows>);
 
-impl ScanWorkers {
-    /// The plan that the shard runs instead of the fragment, and its workers. `None` if the fragment cannot be split.
+impl ScanThreads {
+    /// The plan that the shard runs instead of the fragment, and its threads. `None` if the fragment cannot be split.
     pub fn split(fragment: &Plan, context: &Arc<TaskContext>) -> Result<Option<(Plan, Self)>> {
         let Some(partial) = (idle_cores() > 0).then(|| partial_aggregate(fragment)).flatten() else { return Ok(None) };
         let ((queue, row_groups), (states, returned)) = (flume::unbounded(), flume::bounded(1));
@@ -68,23 +68,23 @@ impl ScanWorkers {
         Ok(Some((
             plan,
             Self {
-                worker: Worker { partial, runtime: context.runtime_env(), row_groups, states },
+                thread: ScanThread { partial, runtime: context.runtime_env(), row_groups, states },
                 queue,
                 permits: Vec::new(),
             },
         )))
     }
 
-    /// Hands row groups of the stream to the workers, unless other scans need their cores.
+    /// Hands row groups of the stream to the threads, unless other scans need their cores.
     pub async fn feed(&mut self, stream: &mut ScanStream, rows_scanned: u64) -> Result<(), Refusal> {
         if idle_cores() > 0
-            && rows_scanned / ROWS_PER_WORKER > self.permits.len() as u64
+            && rows_scanned / ROWS_PER_THREAD > self.permits.len() as u64
             && let Some(permit) = stream.reserve_for_thread()
         {
-            self.start_worker(permit);
+            self.start_thread(permit);
         }
         let fed = self.permits.len().saturating_add_signed(idle_cores().min(0));
-        while self.queue.len() < fed * QUEUED_PER_WORKER
+        while self.queue.len() < fed * QUEUED_PER_THREAD
             && let Some(rows) = stream.take_encoded().await?
         {
             self.queue.send(rows).map_err(|_| Refusal::Canceled)?;
@@ -92,23 +92,23 @@ impl ScanWorkers {
         Ok(())
     }
 
-    fn start_worker(&mut self, permit: Permit) {
-        let (worker, account, core) = (self.worker.clone(), Account::current(), BusyCore::take());
-        let thread = std::thread::Builder::new().name("scan-worker".to_owned()).stack_size(STACK_BYTES);
-        match thread.spawn(move || charged(account.as_ref(), || worker.run(core))) {
+    fn start_thread(&mut self, permit: Permit) {
+        let (thread, account, core) = (self.thread.clone(), Account::current(), BusyCore::take());
+        let builder = std::thread::Builder::new().name("scan-thread".to_owned()).stack_size(STACK_BYTES);
+        match builder.spawn(move || charged(account.as_ref(), || thread.run(core))) {
             Ok(_) => self.permits.push(permit),
-            Err(error) => debug!(%error, "could not start a scan worker"),
+            Err(error) => debug!(%error, "could not start a scan thread"),
         }
     }
 }
 
-impl Worker {
+impl ScanThread {
     fn run(self, _core: BusyCore) {
         let affinity = leave_pinned_core();
-        debug!(?affinity, "scan worker started");
-        // A worker that ended silently would leave its rows out of the result.
+        debug!(?affinity, "scan thread started");
+        // A thread that ended silently would leave its rows out of the result.
         let outcome = catch_unwind(AssertUnwindSafe(|| self.aggregate()))
-            .unwrap_or_else(|_| internal_err!("a scan worker panicked"));
+            .unwrap_or_else(|_| internal_err!("a scan thread panicked"));
         if let Err(error) = outcome {
             // Sending fails only if the scan has ended.
             drop(self.states.send(Err(error)));
@@ -151,7 +151,7 @@ impl Drop for BusyCore {
     }
 }
 
-/// Negative if scans and workers outnumber the cores.
+/// Negative if scans and threads outnumber the cores.
 fn idle_cores() -> isize {
     core_count() as isize - BUSY.load(Ordering::Relaxed) as isize
 }

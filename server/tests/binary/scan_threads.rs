@@ -5,8 +5,8 @@ use crate::common::Node;
 const ROWS: i64 = 600_000;
 
 #[tokio::test]
-async fn workers_see_the_rows_and_raise_the_errors_of_their_shard() {
-    let node = Node::start_with(&["--set", "log.filter=info,meridian_datanode::scan_workers=debug"]);
+async fn threads_see_the_rows_and_raise_the_errors_of_their_shard() {
+    let node = Node::start_with(&["--set", "log.filter=info,meridian_datanode::scan_threads=debug"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time int8 NOT NULL, v int8) \
              WITH (tsdb.hypertable, tsdb.partition_column = 'time', tsdb.chunk_interval = 1000000, tsdb.segmentby = '')").await;
@@ -25,6 +25,6 @@ async fn workers_see_the_rows_and_raise_the_errors_of_their_shard() {
         assert_eq!(sql.fail("SELECT max(v / (time - 1)) FROM t").await.0, "22012");
     }
     let has_idle_core = std::thread::available_parallelism().unwrap().get() > 1;
-    assert_eq!(node.log().contains("scan worker started"), has_idle_core);
+    assert_eq!(node.log().contains("scan thread started"), has_idle_core);
     node.assert_no_panic();
 }
