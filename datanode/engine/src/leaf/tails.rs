@@ -70,8 +70,14 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     async fn is_scattered(&self, share: f64, loaded: &mut Loaded) -> Result<bool, EngineError> {
-        Ok(self.segment_by().is_some_and(|columns| !columns.is_empty())
-            && share * self.row_count() as f64 <= SERIES_ROWS_MAX * self.runs(loaded).await?.len() as f64)
+        if self.segment_by().is_none_or(|columns| columns.is_empty()) {
+            return Ok(false);
+        }
+        // The directory may load whole columns, which must not pass for those of the caller's rows.
+        let mut whole = Loaded::default();
+        let series = self.runs(&mut whole).await?.len();
+        loaded.bytes_read += whole.bytes_read;
+        Ok(share * self.row_count() as f64 <= SERIES_ROWS_MAX * series as f64)
     }
 
     async fn read_tail(&self, time: &Column, since: i64, loaded: &mut Loaded) -> Result<Option<Rc<Tail>>, EngineError> {

@@ -698,6 +698,18 @@ fn last_points_come_from_the_newest_rows_and_then_from_the_cache() {
 }
 
 #[test]
+fn the_newest_rows_of_all_series_are_right_with_cold_and_warm_caches() {
+    run(async {
+        let shard = two_segments().await;
+        for since in [1095, 1097, 1090] {
+            let bounds = vec![Bound { column: TIME, min: Some(Value::Int(since)), max: None }];
+            let (ids, _) = scanned(&shard, Scan { columns: vec![ID, HOST], bounds, ..scan_at(99) }).await.unwrap();
+            assert_eq!(ids, (1000 + 4 * (since - 1000)..1400).collect::<Vec<_>>());
+        }
+    });
+}
+
+#[test]
 fn distinct_series_are_read_once_and_then_known() {
     run(async {
         let shard = two_segments().await;
