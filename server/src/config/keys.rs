@@ -223,7 +223,7 @@ pub const KEYS: &[Key] = &[
         name: "data.flush_after",
         form: Form::Duration,
         default: "600s",
-        meaning: "age at which rows in memory are written to a segment, so that their log can be reused",
+        meaning: "age at which rows in memory go to a segment and free their log; rows that are read often go sooner",
     },
     Key {
         name: "data.history",
