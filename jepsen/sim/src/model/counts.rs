@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_proto::{ChunkId, Ts};
+use meridian_proto::{ChunkId, TransactionId, Ts};
 
 use super::table::{Definition, Row, Wanted};
 
@@ -34,35 +34,44 @@ pub enum Found {
 
 #[derive(Default)]
 pub struct Model {
-    commits: Vec<(Ts, Change)>,
-    reads: Vec<Read>,
+    /// Changes that a restore has brought have no transaction, since the new cluster uses the same ids again.
+    commits: Vec<(Ts, Option<TransactionId>, Change)>,
+    /// Each read, with the transaction whose commit it leaves out.
+    reads: Vec<(Read, Option<TransactionId>)>,
 }
 
 impl Model {
-    pub fn commit(&mut self, commit: Ts, changes: Vec<Change>) {
-        self.commits.extend(changes.into_iter().map(|change| (commit, change)));
+    pub fn commit(&mut self, writer: TransactionId, commit: Ts, changes: Vec<Change>) {
+        self.commits.extend(changes.into_iter().map(|change| (commit, Some(writer), change)));
     }
 
     /// The model of a cluster that is restored at `cut`, where the chunks have other ids.
     pub fn restored(&self, cut: Ts, new_id: impl Fn(ChunkId) -> ChunkId) -> Self {
-        let seen = self.commits.iter().filter(|(commit, _)| *commit <= cut);
-        let moved = seen.map(|(commit, change)| (*commit, Change { chunk: new_id(change.chunk), ..change.clone() }));
+        let seen = self.commits.iter().filter(|(commit, ..)| *commit <= cut);
+        let moved =
+            seen.map(|(commit, _, change)| (*commit, None, Change { chunk: new_id(change.chunk), ..change.clone() }));
         Self { commits: moved.collect(), reads: Vec::new() }
     }
 
     pub fn note(&mut self, read: Read) {
-        self.reads.push(read);
+        self.reads.push((read, None));
+    }
+
+    /// Notes a read whose snapshot the reader's commit need not exceed. Its own changes would otherwise count twice.
+    pub fn note_unfenced(&mut self, read: Read, reader: Option<TransactionId>) {
+        self.reads.push((read, reader));
     }
 
     /// Judges the reads since the last call. No transaction may be in doubt.
     pub fn check(&mut self) -> Result<(), String> {
-        std::mem::take(&mut self.reads)
-            .iter()
-            .try_for_each(|read| self.check_read(read).map_err(|what| format!("chunk {}: {what}", read.chunk)))
+        std::mem::take(&mut self.reads).iter().try_for_each(|(read, reader)| {
+            self.check_read(read, *reader).map_err(|what| format!("chunk {}: {what}", read.chunk))
+        })
     }
 
-    fn check_read(&self, read: &Read) -> Result<(), String> {
-        let seen = self.commits.iter().filter(|(commit, _)| *commit <= read.snapshot).map(|(_, change)| change);
+    fn check_read(&self, read: &Read, reader: Option<TransactionId>) -> Result<(), String> {
+        let others = self.commits.iter().filter(|(_, writer, _)| reader.is_none() || *writer != reader);
+        let seen = others.filter(|(commit, ..)| *commit <= read.snapshot).map(|(.., change)| change);
         let mut missing: BTreeMap<Row, i64> = BTreeMap::new();
         let mut count = |rows: &[Row], by: i64| {
             let rows =

@@ -50,7 +50,8 @@ impl World {
                 let values = key.lasting_values();
                 let wanted = Wanted(positions.iter().map(|position| (*position, vec![values[*position]])).collect());
                 let (own, found) = (own.to_vec(), Found::Rows(rows.to_vec()));
-                self.model.borrow_mut().note(Read { chunk, snapshot, definition, own, wanted, found });
+                let read = Read { chunk, snapshot, definition, own, wanted, found };
+                self.model.borrow_mut().note_unfenced(read, scan.own.map(|(reader, _)| reader));
             }
         };
         note(scan.snapshot, &find(View::of(scan)).await?.0);

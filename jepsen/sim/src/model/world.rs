@@ -251,7 +251,7 @@ impl World {
     pub fn end(&self, transaction: TransactionId, commit: Option<Ts>) {
         let ended = self.open.borrow_mut().remove(&transaction);
         if let Some((open, commit)) = ended.zip(commit) {
-            self.model.borrow_mut().commit(commit, open.changes);
+            self.model.borrow_mut().commit(transaction, commit, open.changes);
             self.count(Activity::Commit);
             if open.pieces.len() > 1 {
                 self.count(Activity::CommitOverTwoChunks);
