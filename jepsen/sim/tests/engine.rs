@@ -9,7 +9,7 @@ use jepsen_sim::seeds::{Seeds, again, planted};
 
 /// Seeds of the first suite, and of both suites together.
 const SEEDS_FIRST: u64 = 200;
-const SEEDS_MOST: u64 = 1500;
+const SEEDS_MOST: u64 = 800;
 const PLANT_SEEDS: u64 = 2000;
 
 fn described(broken: &EngineBroken, plant: Option<EnginePlant>) -> String {

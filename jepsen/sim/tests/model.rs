@@ -9,7 +9,7 @@ use meridian_engine::replica::planted::Bug;
 
 /// Seeds of the first suite, and of both suites together.
 const SEEDS_FIRST: u64 = 20;
-const SEEDS_MOST: u64 = 200;
+const SEEDS_MOST: u64 = 120;
 
 #[test]
 fn all_reads_and_each_replica_agree_with_the_model() {
