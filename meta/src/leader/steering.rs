@@ -36,6 +36,10 @@ pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
             steering = Steering::default();
             continue;
         }
+        // The founder's join sets the version of a new cluster, and fails if that has the oldest one already.
+        if group.read(|state| state.catalog.nodes().next().is_none()) {
+            continue;
+        }
         if group.read(|state| state.catalog.cluster_version()) == ClusterVersion::NONE {
             attempt(group, Command::RaiseVersion(Release::own().oldest())).await;
         }
