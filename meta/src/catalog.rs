@@ -27,6 +27,7 @@ pub mod plan;
 mod recovery;
 mod replicas;
 mod roles;
+mod schemas;
 mod series;
 mod settings;
 mod slots;
@@ -269,6 +270,8 @@ impl Catalog {
             }
             Command::AlterDatabase(database) => self.alter_database(*database),
             Command::DropDatabase(id) => self.drop_database(id),
+            Command::ChangeDatabase(change) => self.change_database(&change),
+            Command::FinishSchemaRename(rename) => self.finish_schema_rename(&rename),
             Command::Workspace { .. } | Command::Batch(_) => {
                 Err(Refusal::Protocol("a batch within a batch".to_owned()))
             }

@@ -678,7 +678,7 @@ fn takes_space(command: &Command) -> bool {
         Command::Workspace { step, .. } => matches!(step, WorkspaceStep::Claim(_)),
         // DROP TABLE locks its table in a workspace.
         Command::OpenWorkspace { .. } => false,
-        Command::DropDatabase(_)
+        Command::DropDatabase(_) | Command::ChangeDatabase(_) | Command::FinishSchemaRename(_)
         | Command::DropTable { .. }
         | Command::StartNode { .. }
         | Command::SetNodeState { .. }

@@ -4,7 +4,7 @@ use crate::catalog::{CatalogObject, Cell, Dimension, NodeRole, NodeState, Table}
 use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, Generated};
 use crate::continuous::Progress;
-use crate::database::Database;
+use crate::database::{Database, DatabaseChange, SchemaRename};
 use crate::ids::{
     ChunkId, ColumnId, DatabaseId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts,
 };
@@ -190,6 +190,9 @@ pub enum Command {
     AlterDatabase(Box<Database>),
     /// Drops a database with all that it contains.
     DropDatabase(DatabaseId),
+    ChangeDatabase(DatabaseChange),
+    /// Makes jobs, `integer_now` functions and default privileges follow. Rejected if a member has stayed behind.
+    FinishSchemaRename(SchemaRename),
     /// Raises the cluster version (R43). Refused unless every node runs a release that has it. Idempotent.
     RaiseVersion(ClusterVersion),
     /// Stands for a command of the next cluster version, in tests that mix two releases. It changes nothing.
@@ -205,6 +208,8 @@ impl Command {
         match self {
             Self::DropSealedChunks(_)
             | Self::ChooseSeries { .. }
+            | Self::ChangeDatabase(_)
+            | Self::FinishSchemaRename(_)
             | Self::SetCompression(SetCompression { is_by_time_alone: true, .. }) => ClusterVersion::SECOND,
             Self::Rehearsal => ClusterVersion::NEXT,
             Self::Batch(commands) | Self::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {

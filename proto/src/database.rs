@@ -27,6 +27,8 @@ pub struct Database {
     pub settings: Vec<DatabaseSetting>,
     /// Names of the extensions that users have created.
     pub extensions: Vec<String>,
+    /// False after DROP SCHEMA public. That schema is no object of the catalog.
+    pub has_public_schema: bool,
     /// The workspace that still copies the template's rows. The database is hidden so long, and is dropped with it.
     pub builder: Option<u32>,
 }
@@ -38,6 +40,35 @@ pub struct DatabaseSetting {
     pub role: RoleId,
     pub name: String,
     pub value: String,
+}
+
+/// A change of the command's own database, as a part of a transaction's DDL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DatabaseChange {
+    CreatePublicSchema,
+    /// The extensions lie in that schema, but have changes of their own.
+    DropPublicSchema,
+    CreateExtension(String),
+    DropExtension(String),
+}
+
+/// The last step of ALTER SCHEMA ... RENAME, after the schema's tables and objects have moved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SchemaRename {
+    pub from: String,
+    pub to: String,
+    /// The same names as SQL writes them, which is how jobs and hypertables store the names of routines.
+    pub quoted_from: String,
+    pub quoted_to: String,
+}
+
+impl SchemaRename {
+    /// Gives the qualified name of a routine the new schema, if it has the old one.
+    pub fn follow(&self, routine: &mut String) {
+        if routine.strip_prefix(&self.quoted_from).is_some_and(|rest| rest.starts_with('.')) {
+            routine.replace_range(..self.quoted_from.len(), &self.quoted_to);
+        }
+    }
 }
 
 impl Database {
@@ -52,7 +83,18 @@ impl Database {
             connections_max: None,
             settings: Vec::new(),
             extensions: Vec::new(),
+            has_public_schema: true,
             builder: None,
+        }
+    }
+
+    pub fn change(&mut self, change: &DatabaseChange) {
+        match change {
+            DatabaseChange::CreatePublicSchema => self.has_public_schema = true,
+            DatabaseChange::DropPublicSchema => self.has_public_schema = false,
+            DatabaseChange::CreateExtension(name) if self.extensions.contains(name) => {}
+            DatabaseChange::CreateExtension(name) => self.extensions.push(name.clone()),
+            DatabaseChange::DropExtension(name) => self.extensions.retain(|known| known != name),
         }
     }
 

@@ -41,7 +41,8 @@ impl Catalog {
         template: DatabaseId,
     ) -> Outcome {
         self.check_database_name(&database.name)?;
-        let extensions = self.database(template).ok_or_else(dropped_database)?.extensions.clone();
+        let Database { extensions, has_public_schema, .. } =
+            Database::clone(self.database(template).ok_or_else(dropped_database)?);
         if !self.has_role(owner) {
             return Err(Refusal::Conflict(format!("the owner of database \"{}\" was dropped", database.name)));
         }
@@ -50,7 +51,7 @@ impl Catalog {
         }
         let id = DatabaseId(self.next_oid());
         self.store_initial_databases();
-        self.put_database(Database { id, revision: 0, extensions, ..database });
+        self.put_database(Database { id, revision: 0, extensions, has_public_schema, ..database });
         self.put_access(Access::of_database(id, owner));
         self.copy_template(version, template, id);
         Ok(Reply::Oid(id.0))

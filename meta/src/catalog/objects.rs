@@ -137,18 +137,11 @@ impl Catalog {
     }
 
     pub(super) fn drop_object(&mut self, oid: u32) -> Outcome {
-        let Some(object) = self.objects.get(&oid) else {
+        let Some(object) = self.objects.get(&oid).cloned() else {
             return Err(Refusal::Conflict("it was dropped by somebody else".to_owned()));
         };
         if matches!(object.kind, ObjectKind::Schema) {
-            let (name, place) = (&object.name, (object.database, &object.name));
-            let is_used = self.tables.values().any(|table| (table.database, &table.namespace) == place)
-                || self.objects.values().any(|other| other.oid != oid && (other.database, &other.namespace) == place);
-            if is_used {
-                let message = format!("cannot drop schema {name} because other objects depend on it");
-                let hint = Some("Use DROP ... CASCADE to drop the dependent objects too.".to_owned());
-                return Err(Refusal::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint });
-            }
+            self.within(object.database, |catalog| catalog.check_schema_empty(&object.name))?;
         }
         if self
             .objects
@@ -212,8 +205,9 @@ impl Catalog {
 
     pub(super) fn has_schema(&self, name: &str) -> bool {
         let is_private = workspace_of(name).is_some_and(|oid| self.workspaces.contains_key(&oid));
-        let is_there = [super::tables::PUBLIC, INTERNAL].contains(&name) || is_private || self.schema(name).is_some();
-        is_there && self.database(self.scope).is_some()
+        let is_there = name == INTERNAL || is_private || self.schema(name).is_some();
+        self.database(self.scope)
+            .is_some_and(|database| is_there || name == super::tables::PUBLIC && database.has_public_schema)
     }
 
     /// A schema that a user has created.

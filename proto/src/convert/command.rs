@@ -5,6 +5,7 @@ use super::role::{change_access, read_change};
 use super::{ConvertError, convert_all, into_all, narrow, required};
 use crate::command::{Command, CreateHypertable, CreateTable, JoinNode, Reply, SetCompression};
 use crate::compression::{CompressionChange, OrderByName};
+use crate::database::{DatabaseChange, SchemaRename};
 use crate::ids::{
     ChunkId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion, StartMark,
     TableId, Ts,
@@ -305,6 +306,13 @@ impl From<Command> for wire::Command {
             }),
             Command::AlterDatabase(database) => Wire::AlterDatabase((*database).into()),
             Command::DropDatabase(id) => Wire::DropDatabase(id.wire()),
+            Command::ChangeDatabase(DatabaseChange::CreatePublicSchema) => Wire::SetPublicSchema(true),
+            Command::ChangeDatabase(DatabaseChange::DropPublicSchema) => Wire::SetPublicSchema(false),
+            Command::ChangeDatabase(DatabaseChange::CreateExtension(name)) => Wire::CreateExtension(name),
+            Command::ChangeDatabase(DatabaseChange::DropExtension(name)) => Wire::DropExtension(name),
+            Command::FinishSchemaRename(SchemaRename { from, to, quoted_from, quoted_to }) => {
+                Wire::FinishSchemaRename(wire::SchemaRename { from, to, quoted_from, quoted_to })
+            }
             Command::AllocateJob => Wire::AllocateJob(wire::AllocateJob {}),
             Command::CreateJob(job) => Wire::CreateJob((*job).into()),
             Command::AlterJob(alter) => Wire::AlterJob((*alter).into()),
@@ -415,6 +423,13 @@ impl TryFrom<wire::Command> for Command {
             },
             Wire::AlterDatabase(database) => Self::AlterDatabase(Box::new(database.into())),
             Wire::DropDatabase(id) => Self::DropDatabase(DatabaseId::of_wire(id)),
+            Wire::SetPublicSchema(true) => Self::ChangeDatabase(DatabaseChange::CreatePublicSchema),
+            Wire::SetPublicSchema(false) => Self::ChangeDatabase(DatabaseChange::DropPublicSchema),
+            Wire::CreateExtension(name) => Self::ChangeDatabase(DatabaseChange::CreateExtension(name)),
+            Wire::DropExtension(name) => Self::ChangeDatabase(DatabaseChange::DropExtension(name)),
+            Wire::FinishSchemaRename(wire::SchemaRename { from, to, quoted_from, quoted_to }) => {
+                Self::FinishSchemaRename(SchemaRename { from, to, quoted_from, quoted_to })
+            }
             Wire::AllocateJob(_) => Self::AllocateJob,
             Wire::CreateJob(job) => Self::CreateJob(Box::new(job.try_into()?)),
             Wire::AlterJob(alter) => Self::AlterJob(Box::new(alter.try_into()?)),

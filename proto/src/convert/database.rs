@@ -16,6 +16,7 @@ impl From<Database> for wire::Database {
             connections_max: database.connections_max,
             settings: database.settings.into_iter().map(setting).collect(),
             extensions: database.extensions,
+            lacks_public_schema: !database.has_public_schema,
             builder: database.builder,
         }
     }
@@ -33,6 +34,7 @@ impl From<wire::Database> for Database {
             connections_max: wire.connections_max,
             settings: wire.settings.into_iter().map(setting).collect(),
             extensions: wire.extensions,
+            has_public_schema: !wire.lacks_public_schema,
             builder: wire.builder,
         }
     }
