@@ -9,7 +9,7 @@ use crate::ids::{
     ChunkId, ColumnId, DatabaseId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts,
 };
 use crate::job::{Action, Job, Schedule};
-use crate::object::{Comment, Object, SequenceRange};
+use crate::object::{Comment, Object, ObjectKind, SequenceRange};
 use crate::placement::PlacementCommand;
 use crate::release::{ClusterVersion, Release};
 use crate::replicas::LogEnd;
@@ -20,6 +20,7 @@ use crate::start::Start;
 use crate::time::TimeUs;
 use crate::time_mark::TimeMark;
 use crate::transfer::TransferStep;
+use crate::types::SqlType;
 use crate::workspace::WorkspaceStep;
 
 /// A change of the catalog. Applying it is synchronous and total. A refused command is an ordinary answer.
@@ -224,8 +225,26 @@ impl Command {
                 ClusterVersion::SECOND
             }
             _ if self.has_missing_values() => ClusterVersion::SECOND,
-            _ => ClusterVersion::NONE,
+            _ => self.types().into_iter().map(SqlType::version).max().unwrap_or_default(),
         }
+    }
+
+    /// The types of the columns that the command defines.
+    fn types(&self) -> Vec<&SqlType> {
+        let columns: Vec<&[Column]> = match self {
+            Self::CreateTable(create) => vec![&create.columns],
+            Self::AlterTable { table, .. } => vec![&table.schema.columns],
+            Self::CreateObject { object, .. } | Self::AlterObject(object) => match &object.kind {
+                ObjectKind::View(view) => return view.types.iter().collect(),
+                _ => vec![object.parts()],
+            },
+            Self::Workspace { step: WorkspaceStep::Claim(claim), .. } => vec![&claim.schema.columns],
+            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::AddTables(tables)), .. } => {
+                tables.iter().map(|table| table.schema.columns.as_slice()).collect()
+            }
+            _ => Vec::new(),
+        };
+        columns.into_iter().flatten().map(|column| &column.sql_type).collect()
     }
 
     fn has_missing_values(&self) -> bool {

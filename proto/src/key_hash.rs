@@ -89,7 +89,7 @@ pub fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
             };
             Arc::new(values.as_primitive::<IntervalMonthDayNanoType>().unary::<_, Decimal128Type>(length_us))
         }
-        (DataType::Binary, SqlType::Packed(Packed::NumRange)) => {
+        (DataType::Binary, SqlType::Packed(Packed::NumRange | Packed::NumMultirange)) => {
             Arc::new(values.as_binary::<i32>().iter().map(|value| value.map(range::key)).collect::<BinaryArray>())
         }
         (DataType::LargeBinary, _) => {
@@ -149,7 +149,13 @@ pub fn with_short_numbers(jsonb: &str) -> Option<String> {
 pub fn has_one_spelling(sql_type: &SqlType) -> bool {
     use SqlType::{Float4, Float8, Interval, Json, Jsonb, Numeric};
     match sql_type {
-        Float4 | Float8 | Interval | Json | Jsonb | Numeric(None) | SqlType::Packed(Packed::NumRange) => false,
+        Float4
+        | Float8
+        | Interval
+        | Json
+        | Jsonb
+        | Numeric(None)
+        | SqlType::Packed(Packed::NumRange | Packed::NumMultirange) => false,
         SqlType::Array(element) => has_one_spelling(element),
         SqlType::Record(record) => record.fields.iter().all(|field| has_one_spelling(&field.sql_type)),
         _ => true,

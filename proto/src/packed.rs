@@ -1,13 +1,16 @@
-//! Types whose values are packed into byte strings: network addresses, times with a zone, and ranges.
+//! Types whose values are packed into byte strings: network addresses, times with a zone, ranges and multiranges.
 //!
 //! The bytes sort as the values do, and equal values have equal bytes. Pages, zone maps, hashes, sorts and joins
-//! therefore treat them as bytea. The one exception is `numrange`, which is compared by [`range::key`].
+//! therefore treat them as bytea. Only `numrange` and `nummultirange` are compared by [`range::key`].
 //!
 //! The bytes are stored, so their layouts may never change.
 
 pub mod network;
 pub mod range;
+pub mod multirange;
 pub mod zoned_time;
+
+use crate::release::ClusterVersion;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Packed {
@@ -20,10 +23,16 @@ pub enum Packed {
     TsRange,
     TstzRange,
     DateRange,
+    Int4Multirange,
+    Int8Multirange,
+    NumMultirange,
+    TsMultirange,
+    TstzMultirange,
+    DateMultirange,
 }
 
 /// Each type with the name that `format_type` returns, its OID, and the OID of its arrays.
-const ENTRIES: [(Packed, &str, u32, u32); 9] = [
+const ENTRIES: [(Packed, &str, u32, u32); 15] = [
     (Packed::Inet, "inet", 869, 1041),
     (Packed::Cidr, "cidr", 650, 651),
     (Packed::Timetz, "time with time zone", 1266, 1270),
@@ -33,6 +42,12 @@ const ENTRIES: [(Packed, &str, u32, u32); 9] = [
     (Packed::TsRange, "tsrange", 3908, 3909),
     (Packed::TstzRange, "tstzrange", 3910, 3911),
     (Packed::DateRange, "daterange", 3912, 3913),
+    (Packed::Int4Multirange, "int4multirange", 4451, 6150),
+    (Packed::Int8Multirange, "int8multirange", 4536, 6157),
+    (Packed::NumMultirange, "nummultirange", 4532, 6151),
+    (Packed::TsMultirange, "tsmultirange", 4533, 6152),
+    (Packed::TstzMultirange, "tstzmultirange", 4534, 6153),
+    (Packed::DateMultirange, "datemultirange", 4535, 6155),
 ];
 
 impl Packed {
@@ -43,6 +58,26 @@ impl Packed {
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         if name == "timetz" { Some(Self::Timetz) } else { Self::all().find(|packed| packed.name() == name) }
+    }
+
+    /// The type of a multirange's ranges.
+    #[must_use]
+    pub fn range(self) -> Option<Self> {
+        Some(match self {
+            Self::Int4Multirange => Self::Int4Range,
+            Self::Int8Multirange => Self::Int8Range,
+            Self::NumMultirange => Self::NumRange,
+            Self::TsMultirange => Self::TsRange,
+            Self::TstzMultirange => Self::TstzRange,
+            Self::DateMultirange => Self::DateRange,
+            _ => return None,
+        })
+    }
+
+    /// The first cluster version whose nodes all know the type (R43).
+    #[must_use]
+    pub fn version(self) -> ClusterVersion {
+        if self as usize > Self::DateRange as usize { ClusterVersion::SECOND } else { ClusterVersion::NONE }
     }
 
     #[must_use]
@@ -96,6 +131,10 @@ mod tests {
 
         let range = Range::try_new((Some(Point::Whole(5)), true), (None, false), None).unwrap();
         assert_eq!(range.encode(), [1, 128, 0, 0, 0, 0, 0, 0, 5, 1, 3]);
-        assert_eq!(Range::decode(&range.encode()), Some(range));
+        assert_eq!(Range::decode(&range.encode()), Some(range.clone()));
+
+        let ranges = multirange::Multirange::from_iter([range]);
+        assert_eq!(ranges.encode(), [4, 1, 128, 0, 0, 0, 0, 0, 0, 5, 1, 3]);
+        assert_eq!(multirange::Multirange::decode(&ranges.encode()), Some(ranges));
     }
 }

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 
 use crate::packed::Packed;
+use crate::release::ClusterVersion;
 
 /// A column's SQL type.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -363,6 +364,12 @@ impl SqlType {
     #[must_use]
     pub fn innermost(&self) -> &Self {
         if let Self::Array(element) = self { element.innermost() } else { self }
+    }
+
+    /// The first cluster version whose catalog can hold the type (R43).
+    #[must_use]
+    pub fn version(&self) -> ClusterVersion {
+        if let Self::Packed(packed) = self.innermost() { packed.version() } else { ClusterVersion::NONE }
     }
 
     /// The type of a range's bounds.

@@ -245,7 +245,7 @@ pub(super) fn hash_class(sql_type: &SqlType) -> Option<&'static str> {
         SqlType::Time => "time",
         SqlType::Uuid => "uuid",
         SqlType::Bytea => "bytea",
-        SqlType::Packed(Packed::NumRange)
+        SqlType::Packed(Packed::NumRange | Packed::NumMultirange)
         | SqlType::Interval
         | SqlType::Jsonb
         | SqlType::Json

@@ -257,7 +257,18 @@ impl Type {
     /// Whether values are packed times or dates, whose texts depend on the session.
     #[must_use]
     pub fn has_times(&self) -> bool {
-        matches!(self, Self::Packed(Packed::Timetz | Packed::TsRange | Packed::TstzRange | Packed::DateRange))
+        matches!(
+            self,
+            Self::Packed(
+                Packed::Timetz
+                    | Packed::TsRange
+                    | Packed::TstzRange
+                    | Packed::DateRange
+                    | Packed::TsMultirange
+                    | Packed::TstzMultirange
+                    | Packed::DateMultirange
+            )
+        )
     }
 
     /// Whether this is `oid`, or a type such as `regclass` that shows an OID by a name.

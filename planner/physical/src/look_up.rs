@@ -44,7 +44,7 @@ pub fn rows_like(
         let has_numbers = || values.as_string::<i32>().iter().flatten().any(|text| with_short_numbers(text).is_some());
         let is_written_freely = match table.schema.columns[*position].sql_type {
             SqlType::Jsonb => has_numbers(),
-            SqlType::Packed(Packed::NumRange) => true,
+            SqlType::Packed(Packed::NumRange | Packed::NumMultirange) => true,
             ref arrays @ SqlType::Array(_) => !meridian_proto::key_hash::has_one_spelling(arrays),
             _ => false,
         };

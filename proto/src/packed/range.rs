@@ -26,6 +26,9 @@ use crate::sqlstate::{DATA_EXCEPTION, DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT
 /// The last date, 5874897-12-31, in days since 1970.
 const DAYS_MAX: i64 = 2_145_042_905;
 
+/// The first byte of a multirange. No range begins with it.
+pub(super) const MULTIRANGE_MARKER: u8 = 4;
+
 /// A value of a range's subtype.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Point {
@@ -125,11 +128,18 @@ impl Range {
     }
 }
 
-/// The part of a range's bytes that is equal for equal ranges.
+/// The part of the bytes that is equal for equal ranges, or for equal multiranges.
 #[must_use]
 pub fn key(bytes: &[u8]) -> &[u8] {
-    let rest = Bound::decode(bytes).and_then(|(_, rest)| Bound::decode(rest));
-    &bytes[..bytes.len() - rest.map_or(0, |(_, rest)| rest.len())]
+    let rest = match bytes {
+        [MULTIRANGE_MARKER, ranges @ ..] => std::iter::successors(Some(ranges), |rest| after_bounds(rest)).last(),
+        range => after_bounds(range),
+    };
+    &bytes[..bytes.len() - rest.map_or(0, <[u8]>::len)]
+}
+
+pub(super) fn after_bounds(bytes: &[u8]) -> Option<&[u8]> {
+    Some(Bound::decode(Bound::decode(bytes)?.1)?.1)
 }
 
 impl Bound {

@@ -68,7 +68,7 @@ fn stored_values(values: &ArrayRef, sql_type: &SqlType) -> Result<Vec<Option<Val
             let has_one_form = |text: &&str| *sql_type != SqlType::Jsonb || with_short_numbers(text).is_none();
             values.as_string::<i32>().iter().map(|text| bytes(text.filter(has_one_form).map(str::as_bytes))).collect()
         }
-        DataType::Binary if *sql_type != SqlType::Packed(Packed::NumRange) => {
+        DataType::Binary if !matches!(sql_type, SqlType::Packed(Packed::NumRange | Packed::NumMultirange)) => {
             values.as_binary::<i32>().iter().map(bytes).collect()
         }
         DataType::FixedSizeBinary(_) => values.as_fixed_size_binary().iter().map(bytes).collect(),

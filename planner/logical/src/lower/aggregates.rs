@@ -565,5 +565,8 @@ impl Lowering<'_> {
 /// Whether the type is that of arrays whose elements sort otherwise than they are held. Enums have their ranks.
 fn has_keyed_elements(of: &Type) -> bool {
     use Type::{Interval, Json, Jsonb, Record};
-    matches!(of.element(), Some(Interval | Json | Jsonb | Record(_) | Type::Packed(Packed::NumRange)))
+    matches!(
+        of.element(),
+        Some(Interval | Json | Jsonb | Record(_) | Type::Packed(Packed::NumRange | Packed::NumMultirange))
+    )
 }

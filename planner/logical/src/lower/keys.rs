@@ -49,7 +49,7 @@ impl Lowering<'_> {
             Type::Json => {
                 self.input(value, Typed::plain(&Type::Jsonb)).and_then(|jsonb| self.key(jsonb, &Type::Jsonb, usage))
             }
-            Type::Packed(Packed::NumRange) => self.kernel("range_key", vec![value]),
+            Type::Packed(Packed::NumRange | Packed::NumMultirange) => self.kernel("range_key", vec![value]),
             Type::Numeric if value.data_type == UNLIMITED || usage == Use::Part => {
                 self.kernel("numeric_key", vec![value])
             }

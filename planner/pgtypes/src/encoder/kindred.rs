@@ -8,6 +8,7 @@ use arrow::array::{
     Array, ArrayRef, AsArray, Date32Array, Decimal128Array, IntervalMonthDayNanoArray, StringArray,
     Time64MicrosecondArray, TimestampMicrosecondArray,
 };
+use arrow::buffer::OffsetBuffer;
 use arrow::compute::cast;
 use arrow::datatypes::{
     ArrowPrimitiveType, DataType, Date32Type, Date64Type, Decimal128Type, Decimal256Type, DurationMicrosecondType,
@@ -19,6 +20,7 @@ use arrow::datatypes::{
 };
 use meridian_proto::SqlType;
 use meridian_proto::packed::Packed;
+use meridian_proto::packed::multirange::Multirange;
 use meridian_proto::packed::network::Network;
 use meridian_proto::packed::range::{Bound, Point, Range};
 use meridian_proto::packed::zoned_time::ZonedTime;
@@ -125,6 +127,7 @@ fn field_of((field, values): (&RecordField, &ArrayRef), format: &Format) -> (Enc
 fn packed(of: Packed, values: &BinaryArray, format: &Format) -> Option<Column> {
     let Some(subtype) = SqlType::Packed(of).subtype() else {
         return Some(match of {
+            _ if let Some(range) = of.range() => multiranges(range, values, format),
             Packed::Timetz => Column::Timetz(values.iter().map(|bytes| ZonedTime::decode(bytes?)).collect()),
             _ => Column::Network(values.iter().map(|bytes| Network::decode(bytes?)).collect(), of == Packed::Cidr),
         });
@@ -136,6 +139,13 @@ fn packed(of: Packed, values: &BinaryArray, format: &Format) -> Option<Column> {
     };
     let ends = Box::new([ends(|of| &of.0)?, ends(|of| &of.1)?]);
     Some(Column::Range(ranges, ends))
+}
+
+fn multiranges(range: Packed, values: &BinaryArray, format: &Format) -> Column {
+    let all: Vec<_> = values.iter().map(|bytes| bytes.and_then(Multirange::decode).unwrap_or_default()).collect();
+    let ranges: BinaryArray = all.iter().flat_map(Multirange::ranges).map(|range| Some(range.encode())).collect();
+    let ranges = Encoder::of_unpacked(&SqlType::Packed(range), &(Arc::new(ranges) as ArrayRef), format);
+    Column::Multirange(OffsetBuffer::from_lengths(all.iter().map(|ranges| ranges.bounds().len())), Box::new(ranges))
 }
 
 /// Converts arrays of other types for which a plain cast would lose or misread values.

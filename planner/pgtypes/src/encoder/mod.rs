@@ -78,6 +78,8 @@ pub(crate) enum Column {
     Timetz(Vec<Option<ZonedTime>>),
     /// Ranges, with their lower and their upper bounds.
     Range(Vec<Range>, Box<[Encoder; 2]>),
+    /// The ranges of all multiranges, and where those of each row begin.
+    Multirange(OffsetBuffer<i32>, Box<Encoder>),
     Array {
         offsets: OffsetBuffer<i32>,
         elements: Box<Encoder>,
@@ -163,6 +165,14 @@ impl Encoder {
                 }
             }
             Column::Range(values, ends) => ranges::write(&values[row], |end, out| ends[end].text(row, out), out),
+            Column::Multirange(offsets, ranges) => {
+                out.put_u8(b'{');
+                for (position, member) in range(offsets, row).enumerate() {
+                    out.extend((position > 0).then_some(b','));
+                    ranges.text(member, out);
+                }
+                out.put_u8(b'}');
+            }
             Column::Array { offsets, elements, .. } => elements.array_text(range(offsets, row), out),
             Column::Record { fields, is_short } => {
                 let nulls = fields.iter().rev().take_while(|(values, _)| *is_short && values.is_null(row)).count();
@@ -224,6 +234,10 @@ impl Encoder {
             }
             Column::Range(values, ends) => {
                 ranges::write_binary(&values[row], |end, out| ends[end].binary_field(row, out), out)
+            }
+            Column::Multirange(offsets, ranges) => {
+                out.put_i32(offsets[row + 1] - offsets[row]);
+                range(offsets, row).for_each(|member| ranges.binary_field(member, out));
             }
             Column::Array { offsets, elements, element_oid } => {
                 elements.array_binary(range(offsets, row), *element_oid, out);

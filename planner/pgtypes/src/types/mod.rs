@@ -11,6 +11,7 @@ pub(crate) mod jsonb;
 pub(crate) mod numeric;
 pub(crate) mod network;
 pub(crate) mod range;
+pub(crate) mod multirange;
 pub(crate) mod record;
 
 /// C's `isspace`. PostgreSQL skips these characters around most values.

@@ -55,7 +55,7 @@ fn split(text: &[u8]) -> Result<Ends, &'static str> {
 }
 
 /// A bound without its quotes and escapes, and the text from the mark that ends it.
-fn bound(mut rest: &[u8]) -> Result<(Option<Vec<u8>>, &[u8]), &'static str> {
+pub(super) fn bound(mut rest: &[u8]) -> Result<(Option<Vec<u8>>, &[u8]), &'static str> {
     let (mut value, mut is_quoted) = (None::<Vec<u8>>, false);
     loop {
         let (byte, length) = match rest {
