@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub struct PlanHazards {
     /// Whether a lazy plan would give fewer rows to an expression that may fail.
     pub is_speculative: bool,
+    /// The same for an overflow, or a subquery with too many rows. Ordinary plans take no care to avoid these.
+    pub may_overflow: bool,
     /// Whether a failing row takes the earlier rows of its batch with it.
     pub fails_in_batches: bool,
     /// Whether a second attempt would repeat side effects or calls of routines.
@@ -17,6 +19,8 @@ pub struct PlanHazards {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct EvaluationState {
     pub is_lazy: bool,
+    /// Whether no second attempt can follow, because of a trigger or a cursor.
+    pub runs_once: bool,
     /// Whether the reader of the rows may stop before the last, as a cursor does.
     pub stops_early: bool,
     pub hazards: PlanHazards,
@@ -36,9 +40,14 @@ impl SharedEvaluation {
         *self.lock() = state;
     }
 
+    pub fn forbid_second_attempt(&self) {
+        self.lock().runs_once = true;
+    }
+
     pub fn note(&self, more: PlanHazards) {
         let known = &mut self.lock().hazards;
         known.is_speculative |= more.is_speculative;
+        known.may_overflow |= more.may_overflow;
         known.fails_in_batches |= more.fails_in_batches;
         known.has_effects |= more.has_effects;
     }

@@ -103,8 +103,12 @@ pub(crate) struct Lowering<'a> {
     /// The number of recursive terms around the expression at hand.
     recursion_depth: usize,
     is_lazy: bool,
+    /// Whether the session cannot run the statement a second time.
+    runs_once: bool,
     /// Whether a lazy plan would differ in a way that the operators of this one do not show.
     is_speculative: bool,
+    /// Whether a lazy plan would compute a value that may overflow for fewer rows.
+    may_overflow: bool,
     /// Whether a call has side effects, or runs a routine.
     has_effects: bool,
     /// Whether a function waits for other nodes or sessions.
@@ -139,6 +143,10 @@ struct Frame {
     is_in_limit: bool,
     /// Whether the expression at hand is one of very many subqueries in an OR.
     is_in_long_or: bool,
+    /// Whether the level has a LIMIT without a sort or an aggregate, and so reads only a part of its input.
+    stops_early: bool,
+    /// The terms of WHERE that filter the sorted rows, until the limit has enough.
+    terms_after_sort: Vec<Expr>,
     /// The last subquery that stands for a row, and its depth. The binder repeats it for each field.
     row_subquery: Option<(Arc<tree::Query>, usize, Value)>,
     ctes: Vec<CteRows>,
@@ -169,7 +177,9 @@ impl<'a> Lowering<'a> {
             subquery_depth: 0,
             recursion_depth: 0,
             is_lazy: statement.environment.evaluation.get().is_lazy,
+            runs_once: statement.environment.evaluation.get().runs_once,
             is_speculative: false,
+            may_overflow: false,
             has_effects: false,
             has_awaited_calls: false,
             has_seed: false,

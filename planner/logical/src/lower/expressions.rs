@@ -102,7 +102,7 @@ impl Lowering<'_> {
             Node::Subscript(parts) => self.subscript(parts.as_slice()),
             Node::Slice(parts) => self.subscript(parts.as_slice()),
             Node::Subquery(Sublink::Value, query)
-                if (query.may_vary || self.is_lazy) && matches!(expr.of, Type::Record(_)) =>
+                if (query.may_vary || self.is_last_attempt()) && matches!(expr.of, Type::Record(_)) =>
             {
                 self.row_subquery(query)
             }

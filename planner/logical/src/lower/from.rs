@@ -78,7 +78,7 @@ impl Lowering<'_> {
         };
         let (left, right, nulls) = (Arc::new(left), Arc::new(right), NullEquality::NullEqualsNothing);
         let (filter, late) = match filter {
-            Some(condition) if self.is_lazy && kind == JoinType::Inner => {
+            Some(condition) if self.filters_joins_late() && kind == JoinType::Inner => {
                 let mut terms = split_conjunction_owned(condition);
                 let late = take_late_terms(&mut terms);
                 (Some(joined(terms, Operator::And)), late)

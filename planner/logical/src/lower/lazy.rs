@@ -1,18 +1,23 @@
 //! Lazy plans, for a statement whose ordinary plan has failed on a value. They evaluate a partial function as late as
 //! PostgreSQL does. Their subqueries are in `subplans`, and the columns of their views in `pull_up`.
+//!
+//! A statement that cannot run twice gets a cautious plan at once. That plan is lazy only around partial functions.
 
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, LogicalPlanBuilder, Operator, lit};
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::evaluation::PlanHazards;
-use meridian_planner_binder::tree::Query;
+use meridian_planner_binder::tree::{Node, Query, Source};
 
-use super::subqueries::scalar;
+use super::subqueries::{is_correlated, scalar};
 use super::value::joined;
 use super::{Lowering, Result, Rows, filtered, one_row};
 use crate::rules::barrier::SecurityBarrier;
-use crate::rules::partial_functions::{has_partial, is_partial, is_partial_node};
+use crate::rules::decorrelate::has_subquery;
+use crate::rules::partial_functions::{
+    has_partial_condition, has_partial_row_function, is_fallible, is_partial, is_partial_node,
+};
 
 impl Lowering<'_> {
     pub(crate) fn hazards(&self, plan: &LogicalPlan) -> Result<PlanHazards> {
@@ -37,14 +42,43 @@ impl Lowering<'_> {
         Ok(PlanHazards {
             is_speculative: self.is_speculative
                 || may_fail && (self.has_subqueries || has_cte || has_join && has_limit),
+            may_overflow: self.may_overflow || self.has_subqueries || has_cte || has_join && has_limit,
             fails_in_batches: may_fail && !may_sort,
             has_effects: self.has_effects,
         })
     }
 
+    /// Whether no later plan can make up for an error that this one raises on an excluded row.
+    pub(super) fn is_last_attempt(&self) -> bool {
+        self.is_lazy || self.runs_once || self.has_effects
+    }
+
+    /// Whether the partial terms of a join's condition wait for the joined rows.
+    pub(super) fn filters_joins_late(&self) -> bool {
+        self.is_lazy || self.is_last_attempt() && self.is_below_limit()
+    }
+
+    fn is_below_limit(&self) -> bool {
+        self.frames.iter().any(|frame| frame.stops_early)
+    }
+
+    /// Takes out the terms of WHERE that may fail on the rows which PostgreSQL's index scan would never reach.
+    pub(super) fn postpone_terms(&mut self, query: &Query, terms: &mut Vec<Expr>) {
+        if !follows_index(query) || is_correlated(query) && !self.is_lazy {
+            return;
+        }
+        self.is_speculative |= terms.iter().any(is_partial);
+        self.may_overflow |= terms.iter().any(is_fallible);
+        // A cautious plan keeps its terms, since it would have to sort the whole table.
+        if self.is_lazy {
+            self.frame().terms_after_sort = terms.extract_if(.., |term| is_fallible(term)).collect();
+        }
+    }
+
     /// Keeps the joins of a later branch of a union from running before a limit has asked for their rows.
     pub(super) fn lazy_branch(&mut self, plan: LogicalPlan) -> Result<LogicalPlan> {
-        let waits = self.is_lazy
+        let waits = (self.is_lazy
+            || self.is_last_attempt() && self.is_below_limit() && has_partial_row_function(&plan))
             && plan.exists(|node| Ok(matches!(node, LogicalPlan::Join(_))))?
             && self.stands_alone(&plan)?;
         if waits { self.buffered(plan, Self::subplan_table) } else { Ok(plan) }
@@ -52,12 +86,15 @@ impl Lowering<'_> {
 
     /// Evaluates a LATERAL query with a limit as a scalar subquery: for its only row, or for the array of its rows.
     pub(super) fn lazy_first_rows(&mut self, rows: Rows, query: &Query) -> Result<Rows> {
-        let Some(limit) = query.limit.as_ref().filter(|limit| self.is_lazy && limit.is_constant()) else {
+        let Some(limit) = query.limit.as_ref().filter(|limit| self.is_last_attempt() && limit.is_constant()) else {
             return Ok(rows);
         };
         let limit = self.value(limit)?;
         let is_single = self.folded(limit).literal() == Some(&ScalarValue::Int64(Some(1))) && !query.with_ties;
-        if rows.columns.is_empty() || !self.names_outer_columns(&rows.plan) || !has_partial(&rows.plan) {
+        if rows.columns.is_empty()
+            || !self.names_outer_columns(&rows.plan)
+            || !(self.is_lazy || has_partial_condition(&rows.plan))
+        {
             return Ok(rows);
         }
         self.has_subqueries = true;
@@ -84,10 +121,28 @@ pub(super) fn take_late_terms(terms: &mut Vec<Expr>) -> Vec<Expr> {
         }
         _ => false,
     };
-    terms.extract_if(.., |term| is_partial(term) && !may_be_key(term)).collect()
+    terms
+        .extract_if(.., |term| is_fallible(term) && !term.is_volatile() && !has_subquery(term) && !may_be_key(term))
+        .collect()
 }
 
 /// A filter that no rule moves into the plan.
 pub(super) fn filter_late(plan: LogicalPlan, terms: Vec<Expr>) -> Result<LogicalPlan> {
     if terms.is_empty() { Ok(plan) } else { filtered(SecurityBarrier::above(plan), joined(terms, Operator::And)) }
+}
+
+/// Whether a query asks for the first rows of one table, by a column of its primary key or of a hypertable.
+fn follows_index(query: &Query) -> bool {
+    let ([relation], Some(first), Some(_)) = (query.relations.as_slice(), query.order.first(), &query.limit) else {
+        return false;
+    };
+    let (Source::Table { table, .. }, Node::Column(key)) = (&relation.source, &query.targets[first.by].node) else {
+        return false;
+    };
+    (table.is_hypertable || table.key.contains(&key.position))
+        && query.groups.is_none()
+        && query.distinct.is_none()
+        && query.windows.is_empty()
+        && query.sets.is_empty()
+        && query.order.iter().all(|order| matches!(query.targets[order.by].node, Node::Column(_)))
 }

@@ -16,7 +16,7 @@ use super::{Lowering, Result, Rows, Value};
 use crate::functions::closure::terms_of;
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
-use crate::rules::partial_functions::is_partial;
+use crate::rules::partial_functions::{is_fallible, is_partial};
 
 /// Most terms of a column that is copied to each use. Nested subqueries would otherwise multiply it.
 const PULLED_TERMS_MAX: usize = 32;
@@ -30,9 +30,12 @@ impl Lowering<'_> {
     pub(super) fn aliased(&mut self, plan: LogicalPlan, query: &Query, index: usize) -> Result<Rows> {
         let relation = &query.relations[index];
         let plan = if stacked_lists(&plan) > MERGED_LISTS_MAX { SecurityBarrier::above(plan) } else { plan };
-        let mut pulled = partial_columns(&plan);
+        let fallible = movable_columns(&plan, is_fallible);
+        self.may_overflow |= !fallible.is_empty();
+        let mut pulled =
+            if self.is_lazy || fallible.is_empty() { fallible } else { movable_columns(&plan, is_partial) };
         let partial_count = pulled.len();
-        if !self.is_lazy {
+        if !self.is_last_attempt() {
             keep_cheap_columns(&mut pulled, &plan, query, index);
         }
         self.is_speculative |= pulled.len() < partial_count;
@@ -81,15 +84,14 @@ fn stacked_lists(mut plan: &LogicalPlan) -> usize {
     count
 }
 
-fn partial_columns(plan: &LogicalPlan) -> Vec<usize> {
+fn movable_columns(plan: &LogicalPlan, may_fail: fn(&Expr) -> bool) -> Vec<usize> {
     use LogicalPlan::{Filter, Join, SubqueryAlias, TableScan};
     let LogicalPlan::Projection(list) = plan else { return Vec::new() };
     if !matches!(*list.input, TableScan(_) | Filter(_) | Join(_) | SubqueryAlias(_)) {
         return Vec::new();
     }
-    let may_move = |item: &Expr| {
-        terms_of(item) <= LAZY_TERMS_MAX && !has_subquery(item) && !item.is_volatile() && is_partial(item)
-    };
+    let may_move =
+        |item: &Expr| terms_of(item) <= LAZY_TERMS_MAX && !has_subquery(item) && !item.is_volatile() && may_fail(item);
     (0..list.expr.len()).filter(|at| may_move(&list.expr[*at])).collect()
 }
 

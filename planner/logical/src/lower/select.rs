@@ -7,7 +7,7 @@ use datafusion::logical_expr::Operator;
 use datafusion::logical_expr::{
     Distinct as DistinctPlan, DistinctOn, Expr, FetchType, Limit, LogicalPlan, LogicalPlanBuilder, SkipType, SortExpr,
 };
-use meridian_planner_binder::registry::Volatility;
+use meridian_planner_binder::registry::{Implementation, Volatility};
 use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, Distinct, Node, Order, Query};
 use meridian_planner_binder::types::Type;
@@ -24,7 +24,7 @@ use super::{Frame, Lowering, Result, Rows, Value, filtered, lost, one_row};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::guards::may_fail;
-use crate::rules::partial_functions::is_partial;
+use crate::rules::partial_functions::{is_fallible, is_partial};
 use crate::rules::sorted_inputs::{ALL_ROWS, keep_sort};
 
 impl Lowering<'_> {
@@ -41,7 +41,11 @@ impl Lowering<'_> {
         if self.frames.is_empty() && query.volatility == Volatility::Effects {
             self.interleaved = StateAccess::across_clauses(query);
         }
-        self.in_frame(frame, |lowering| {
+        if self.frames.is_empty() {
+            self.has_effects |= query.volatility == Volatility::Effects || calls_routine(query);
+        }
+        let stops_early = query.limit.is_some() && query.order.is_empty() && query.groups.is_none();
+        self.in_frame(Frame { stops_early, ..frame }, |lowering| {
             let ctes = lowering.ctes(query)?;
             let Rows { plan, columns: keys } = lowering.before_targets(query)?;
             lowering.frame().is_in_target = true;
@@ -75,17 +79,23 @@ impl Lowering<'_> {
             has_gate |= self.frames.len() == 1 && has_subquery(&expr) && !term.reads_level(0);
             terms.push(expr);
         }
-        if terms.iter().any(is_partial) {
+        self.postpone_terms(query, &mut terms);
+        if terms.iter().any(is_partial) || self.is_lazy && terms.iter().any(is_fallible) {
             // The optimizer computes a repeated part of the first term in advance, for all rows.
             terms.sort_by_cached_key(|term| may_fail(term, plan.schema()));
             if self.is_lazy {
                 terms.sort_by_cached_key(Expr::any_column_refs);
+            }
+            if self.is_lazy || query.relations.len() > 1 && self.filters_joins_late() {
                 let late = if query.relations.len() > 1 { take_late_terms(&mut terms) } else { Vec::new() };
                 return filter_late(filtered(plan, joined(terms, Operator::And))?, late);
             }
             // PostgreSQL checks a term without columns before it reads a row. Here its subquery becomes a join.
-            if has_gate && query.relations.len() == 1 {
-                let late: Vec<Expr> = terms.extract_if(.., |term| !has_subquery(term) && is_partial(term)).collect();
+            if has_gate && (query.relations.len() == 1 || self.is_last_attempt()) {
+                let late: Vec<Expr> = match query.relations.len() {
+                    1 => terms.extract_if(.., |term| !has_subquery(term) && is_partial(term)).collect(),
+                    _ => take_late_terms(&mut terms),
+                };
                 plan = SecurityBarrier::above(filtered(plan, joined(terms, Operator::And))?);
                 terms = late;
             }
@@ -100,12 +110,16 @@ impl Lowering<'_> {
         keys: &[Value],
         keeps_keys: bool,
     ) -> Result<(Rows, Vec<SortExpr>)> {
-        let is_postponed = postponed(query) || self.may_fail_beyond_limit(query)?;
+        let late_terms = std::mem::take(&mut self.frame().terms_after_sort);
+        let is_postponed = postponed(query) || !late_terms.is_empty() || self.may_fail_beyond_limit(query)?;
         let (mut plan, mut values, order) = match &query.distinct {
             Some(Distinct::On(on)) if has_late_sets(query, on) => self.distinct_first(plan, query, keys, on)?,
             _ if is_postponed => self.keys_first(plan, query, keys)?,
             _ => self.targets_first(plan, query, keys, keeps_keys)?,
         };
+        if !late_terms.is_empty() {
+            plan = filtered(keep_sort(plan)?, joined(late_terms, Operator::And))?;
+        }
         plan = self.limit(plan, query, &order)?;
         values.truncate(query.names.len());
         if postponed(query) && query.sets.is_empty() {
@@ -150,14 +164,20 @@ impl Lowering<'_> {
         if !is_top_n
             || query.groups.is_some()
             || !query.sets.is_empty()
-            || query.targets.iter().any(has_subquery)
-            || is_correlated(query)
+            || !self.is_lazy && (query.targets.iter().any(has_subquery) || is_correlated(query))
         {
             return Ok(false);
         }
+        if self.is_lazy {
+            return Ok(true);
+        }
         for (position, target) in query.targets.iter().enumerate() {
-            if query.order.iter().all(|order| order.by != position) && is_partial(&self.value(target)?.expr) {
-                return Ok(true);
+            if query.order.iter().all(|order| order.by != position) {
+                let value = self.value(target)?.expr;
+                if is_partial(&value) {
+                    return Ok(true);
+                }
+                self.may_overflow |= is_fallible(&value);
             }
         }
         Ok(false)
@@ -311,6 +331,10 @@ impl Lowering<'_> {
             columns,
         })
     }
+}
+
+fn calls_routine(query: &Query) -> bool {
+    query.any(&mut |part, _| matches!(&part.node, Node::Call(call) if matches!(call.function.implementation, Implementation::Routine(_))))
 }
 
 /// Whether the sets come after DISTINCT ON. They do if the query is sorted, and no key has one.

@@ -7,6 +7,7 @@
 //! | an uncorrelated volatile subquery of a recursive term | a join would run again in each step |
 //! | a subquery that may fail, in a very long OR | each join would repeat all conditions before it |
 //! | in a lazy plan, each subquery | a join evaluates it for excluded rows |
+//! | in a cautious plan, a correlated subquery that may fail | the same |
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use super::{Lowering, Result, Value, lost, projected};
 use crate::expansion::{check_size, too_complex};
 use crate::rules::decorrelate::{nests_deeper_than, outer_columns, subquery_of, subquery_plan_mut};
 use crate::rules::effects::is_volatile;
-use crate::rules::partial_functions::has_partial;
+use crate::rules::partial_functions::{has_partial, has_partial_row_function};
 use crate::rules::sorted_inputs::{is_sorted, keep_sort};
 use crate::subplan::{SubplanCall, SubplanCallOptions, SubplanContext, SubplanTable};
 
@@ -51,8 +52,9 @@ impl Lowering<'_> {
         let levels_max = JOINED_LEVELS_MAX.saturating_sub(self.subquery_depth).max(SUBPLAN_LEVELS - 1);
         let is_deep = nests_deeper_than(&value.expr, levels_max);
         let is_interleaved = !self.interleaved_accesses(query).is_empty();
+        let is_lazy = self.is_lazy || self.is_last_attempt() && self.may_fail_as_join(&plan)?;
         let is_on_demand = is_interleaved
-            || self.is_lazy
+            || is_lazy
             || self.frame().is_in_long_or && has_partial(&plan)
             || is_deep && query.volatility == Volatility::Effects;
         let is_repeated = self.recursion_depth > 0 && query.volatility >= Volatility::Volatile;
@@ -67,8 +69,16 @@ impl Lowering<'_> {
         if !(is_on_demand || is_deep && is_correlated) {
             return Ok(value);
         }
-        let call = self.subplan_call(value)?;
+        let call = self.subplan_call(value, is_lazy)?;
         if is_interleaved { self.on_single_rows(call) } else { Ok(call) }
+    }
+
+    /// An uncorrelated subquery in a condition stays a join, where it can prune.
+    fn may_fail_as_join(&mut self, plan: &LogicalPlan) -> Result<bool> {
+        if self.frame().is_in_limit {
+            return Ok(!is_volatile(plan));
+        }
+        Ok(has_partial_row_function(plan) && (self.frame().is_in_target || !outer_columns(plan)?.is_empty()))
     }
 
     /// The terms of an OR.
@@ -142,7 +152,7 @@ impl Lowering<'_> {
         Ok(value)
     }
 
-    fn subplan_call(&mut self, Value { expr: mut body, data_type }: Value) -> Result<Value> {
+    fn subplan_call(&mut self, Value { expr: mut body, data_type }: Value, is_lazy: bool) -> Result<Value> {
         let plan = Arc::clone(&subquery_of(&body).ok_or_else(|| lost("a subquery"))?.subquery);
         let (mut inputs, mut arguments) = (Vec::new(), vec![lit(true)]);
         for (column, field) in outer_columns(&plan)? {
@@ -161,7 +171,7 @@ impl Lowering<'_> {
                 inputs.push(input);
             }
         }
-        let (is_lazy, is_foldable) = (self.is_lazy, self.is_lazy && self.frame().is_in_limit);
+        let is_foldable = is_lazy && self.frame().is_in_limit;
         let options = SubplanCallOptions { is_volatile: is_volatile(&plan), is_lazy, is_foldable };
         let (name, context) = (self.name("subplan"), self.subplan_context(&plan)?);
         let call = SubplanCall::new(name, body, inputs, data_type.clone(), options, context);

@@ -3,10 +3,13 @@
 //! call counts too, since it may have side effects.
 
 use arrow::datatypes::DataType;
+use datafusion::common::DFSchema;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, Operator};
 use meridian_fragment::TreeWalk;
 
+use super::effects::is_volatile;
+use super::guards::fails_itself;
 use crate::functions::closure::Closure;
 use crate::functions::convert::Convert;
 use crate::functions::is_total;
@@ -28,6 +31,12 @@ pub(crate) fn is_partial(expr: &Expr) -> bool {
         .unwrap_or(true)
 }
 
+/// Like [`is_partial`], with the functions that fail only at the limits of their types.
+pub(crate) fn is_fallible(expr: &Expr) -> bool {
+    let fails = |part: &Expr| Ok(fails_itself(part, &DFSchema::empty()) && part.any_column_refs());
+    is_partial(expr) || expr.exists(fails).unwrap_or(true)
+}
+
 /// Like [`is_partial`], without the functions of outer columns alone.
 pub(crate) fn is_partial_on_own_rows(expr: &Expr) -> bool {
     expr.exists(|part| Ok(is_partial_itself(part, Expr::any_column_refs))).unwrap_or(true)
@@ -36,6 +45,17 @@ pub(crate) fn is_partial_on_own_rows(expr: &Expr) -> bool {
 /// Whether an operator of the plan has a partial function.
 pub(crate) fn has_partial(plan: &LogicalPlan) -> bool {
     plan.exists(|node| Ok(is_partial_node(node))).unwrap_or(true)
+}
+
+/// Like [`has_partial`], for a plan without volatile calls.
+pub(crate) fn has_partial_row_function(plan: &LogicalPlan) -> bool {
+    has_partial(plan) && !is_volatile(plan)
+}
+
+/// Like [`has_partial_row_function`], for the plan's filters alone.
+pub(crate) fn has_partial_condition(plan: &LogicalPlan) -> bool {
+    let is_partial_filter = |node: &LogicalPlan| Ok(matches!(node, LogicalPlan::Filter(_)) && is_partial_node(node));
+    plan.exists(is_partial_filter).unwrap_or(true) && !is_volatile(plan)
 }
 
 pub(crate) fn is_partial_node(node: &LogicalPlan) -> bool {

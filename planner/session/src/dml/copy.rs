@@ -162,6 +162,7 @@ impl WriteExecutor<'_> {
                     self.session.plan_query(query, none, cancel).await?;
                 if !locks_rows {
                     let rows = self.session.run_plan(plan, None, cancel).await?;
+                    let rows = self.session.first_rows(rows).await?;
                     return Ok(Outcome::CopyOut { options, columns, rows });
                 }
                 Box::pin(self.run_query(&Query::of_tree(Arc::clone(query)), none, cancel)).await?
