@@ -2,6 +2,7 @@
 
 use arrow::array::RecordBatch;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::branches::Branch;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundInsert, CellGroup};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -26,7 +27,17 @@ impl WriteExecutor<'_> {
     ) -> bool {
         let mut queries = insert.source.cells().iter().map(|group| &group.row).chain(insert.source.query());
         queries.any(|rows| self.values_read(rows, &insert.table, context))
+            || self.reading_branches(insert, context).is_some()
             || self.compiled_code_reads(insert, maker, context)
+    }
+
+    /// The branches of the source, if the functions of one of them read the table.
+    fn reading_branches(&self, insert: &BoundInsert, context: &WriteContext<'_>) -> Option<Vec<Branch>> {
+        let branches = insert.source.query()?.branches();
+        let reads = |branch: &Branch| {
+            branch.readers.iter().chain([&branch.source]).any(|rows| self.values_read(rows, &insert.table, context))
+        };
+        branches.iter().any(reads).then_some(branches)
     }
 
     /// Whether a default, a check or a DO UPDATE without subqueries reads its own table.
@@ -86,15 +97,22 @@ impl WriteExecutor<'_> {
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
-        let mut feed = self.start_feed(query, None, context).await?;
+        let whole = || vec![Branch { source: query.clone(), readers: Vec::new() }];
+        let branches = self.reading_branches(insert, context).unwrap_or_else(whole);
         let renews = self.compiled_code_reads(insert, &maker, context);
         let results = Some(insert.into()).filter(|clauses| self.results_read(*clauses, context));
-        while !feed.is_done() {
-            let Some(row) = self.next_row(&mut feed, context).await? else { continue };
-            if renews {
-                maker = self.recompile(writer, insert, context)?;
+        for Branch { source, readers } in &branches {
+            let mut feed = self.start_feed(source, None, context).await?;
+            while !feed.is_done() {
+                let Some(mut row) = self.next_row(&mut feed, context).await? else { continue };
+                for reader in readers {
+                    row = self.evaluate_now(reader, &row, None, context).await?;
+                }
+                if renews {
+                    maker = self.recompile(writer, insert, context)?;
+                }
+                self.insert_row(writer, maker.complete(row.columns(), 1)?, results, context).await?;
             }
-            self.insert_row(writer, maker.complete(row.columns(), 1)?, results, context).await?;
         }
         Ok(())
     }
