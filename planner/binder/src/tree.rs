@@ -47,6 +47,8 @@ pub struct Query {
     pub may_vary: bool,
     /// FOR UPDATE and FOR SHARE. Within a bound statement they have become its parts.
     pub locks: Vec<RowLock>,
+    /// The locks of a correlated subquery within a bound statement.
+    pub correlated_lock: Option<Arc<CorrelatedLock>>,
     /// For a statement's or a view's whole query: whether it has such a clause at any level, or in a view.
     pub locks_rows: bool,
 }
@@ -54,6 +56,16 @@ pub struct Query {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RowLock {
     pub relation: usize,
+    pub is_shared: bool,
+    pub wait: RowWait,
+}
+
+/// Locks each row of a query between its sort and its limit. The last targets are all columns of `tables`.
+#[derive(Debug, PartialEq)]
+pub struct CorrelatedLock {
+    /// The statement's part that stands for the privileges and the table locks.
+    pub part: usize,
+    pub tables: Vec<Arc<meridian_proto::catalog::Table>>,
     pub is_shared: bool,
     pub wait: RowWait,
 }

@@ -20,6 +20,7 @@ mod calls;
 mod choices;
 mod aggregates;
 mod subplans;
+mod row_locks;
 mod subqueries;
 mod lazy;
 mod expressions;
@@ -111,6 +112,7 @@ pub(crate) struct Lowering<'a> {
     may_overflow: bool,
     /// Whether a call has side effects, or runs a routine.
     has_effects: bool,
+    has_row_locks: bool,
     /// Whether a function waits for other nodes or sessions.
     pub has_awaited_calls: bool,
     /// Whether the statement itself calls `setseed`.
@@ -181,6 +183,7 @@ impl<'a> Lowering<'a> {
             is_speculative: false,
             may_overflow: false,
             has_effects: false,
+            has_row_locks: false,
             has_awaited_calls: false,
             has_seed: false,
             interleaved: Vec::new(),
@@ -190,7 +193,10 @@ impl<'a> Lowering<'a> {
     }
 
     pub(crate) fn special_calls(&self) -> SpecialCalls {
-        SpecialCalls { are_awaited: self.has_awaited_calls, need_single_rows: !self.interleaved.is_empty() }
+        SpecialCalls {
+            are_awaited: self.has_awaited_calls,
+            need_single_rows: self.has_row_locks || !self.interleaved.is_empty(),
+        }
     }
 
     fn catalog(&self) -> &dyn Relations {

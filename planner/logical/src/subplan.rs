@@ -2,11 +2,13 @@
 //! it sees only a table or a call. So no rule walks into it, and no join makes it run early or again.
 
 mod call;
+mod row_lock;
 mod table;
 
 use std::fmt;
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
@@ -16,8 +18,10 @@ use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::supervision::interruptible;
+use meridian_planner_binder::tree::CorrelatedLock;
 
 pub(crate) use self::call::{SubplanCall, SubplanCallOptions};
+pub(crate) use self::row_lock::RowLockCall;
 pub(crate) use self::table::SubplanTable;
 use crate::passes::{SpecialCalls, join_subqueries, optimize};
 use crate::serial::{Batching, Serial};
@@ -32,6 +36,12 @@ pub trait SubplanRunner: fmt::Debug + Send + Sync {
         plan: &'a LogicalPlan,
         environment: &'a Environment,
     ) -> BoxFuture<'a, Result<RowStream, SqlError>>;
+
+    /// Asks for the statement's transaction while its next plan runs.
+    fn expect_row_locks(&self);
+
+    /// Locks the rows of the tables whose columns `row` has. Returns false if SKIP LOCKED passes over them.
+    fn lock_row(&self, lock: &CorrelatedLock, row: RecordBatch) -> Result<bool, SqlError>;
 
     /// Blocks the thread until `work` is done, or its statement must stop.
     fn block_on(&self, work: BoxFuture<'_, Result<(), SqlError>>) -> Result<(), SqlError>;

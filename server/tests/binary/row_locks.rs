@@ -16,6 +16,11 @@ async fn every_form_locks_its_rows_and_no_others() {
     for statement in [
         "SELECT * FROM plain WHERE negated = -1 FOR UPDATE",
         "SELECT * FROM (TABLE t) x WHERE key = 1 FOR SHARE",
+        "SELECT (SELECT key FROM t WHERE key = n FOR UPDATE) FROM generate_series(0, 1) n",
+        "SELECT (SELECT key FROM t WHERE key > n ORDER BY key LIMIT 1 FOR SHARE) FROM generate_series(-1, 0) n",
+        "SELECT CASE WHEN key = 1 THEN (SELECT 1 FROM plain WHERE negated = -key FOR UPDATE) END FROM t",
+        "INSERT INTO u SELECT key FROM t o WHERE EXISTS (SELECT FROM t WHERE key < o.key FOR UPDATE)",
+        "CREATE TEMP TABLE c AS SELECT (SELECT key FROM t WHERE key < o.key FOR UPDATE) FROM t o",
         "TABLE above",
         "EXPLAIN ANALYZE TABLE above",
         "INSERT INTO u TABLE above",
@@ -42,4 +47,24 @@ async fn every_form_locks_its_rows_and_no_others() {
         assert!(plan.contains("Changed On: access node"), "{plan}");
         assert_eq!(holder.one("SELECT count(*) FROM u").await, count);
     }
+}
+
+#[tokio::test]
+async fn a_correlated_subquery_skips_or_awaits_a_locked_row() {
+    let node = Node::start();
+    let (holder, other) = (node.connect().await, node.connect().await);
+    holder.run("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 10), (2, 20)").await;
+    holder.run("BEGIN; UPDATE t SET v = 11 WHERE id = 1").await;
+    let first = |wait: &str| {
+        format!("SELECT (SELECT v FROM t WHERE id > n ORDER BY id LIMIT 1 FOR UPDATE {wait}) FROM (VALUES (0)) o (n)")
+    };
+    assert_eq!(other.one(&first("SKIP LOCKED")).await, "20");
+    assert_eq!(other.fail(&first("NOWAIT")).await.0, "55P03");
+    let waiting = first("");
+    assert_eq!(other.fail(&format!("SET LOCAL lock_timeout = 50; {waiting}")).await.0, "55P03");
+    other.run("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE t").await;
+    holder.run("COMMIT").await;
+    assert_eq!(other.fail(&waiting).await.0, "40001");
+    other.run("ROLLBACK").await;
+    assert_eq!(other.one(&waiting).await, "11");
 }

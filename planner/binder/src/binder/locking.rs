@@ -10,8 +10,9 @@ use sqlparser::ast;
 
 use super::Binder;
 use crate::output::{ColumnUse, OutputQuery, columns_of, insert_targets, is_uncorrelated, reader_of};
+use crate::registry::Volatility;
 use crate::statement::{BoundLock, BoundOperation, TableAccess};
-use crate::tree::{Expr, From, JoinKind, Node, Query, Relation, RowLock, RowWait, Source};
+use crate::tree::{CorrelatedLock, Expr, From, JoinKind, Node, Query, Relation, RowLock, RowWait, Source};
 use crate::types::Type;
 use crate::{Result, deeper};
 
@@ -28,11 +29,12 @@ impl Binder<'_> {
     }
 
     fn lock_part(&mut self, mut query: Query) -> Result<Query> {
-        if !is_uncorrelated(&query) {
-            if !self.levels.last().is_some_and(|outer| outer.takes_locks && outer.binds_lateral) {
-                return Err(not_allowed("a reference to an outer query"));
-            }
+        let is_correlated = !is_uncorrelated(&query);
+        if is_correlated && self.levels.last().is_some_and(|outer| outer.takes_locks && outer.binds_lateral) {
             return check_lateral(&query).map(|()| query);
+        }
+        if is_correlated && self.nesting.subqueries == 0 {
+            return Err(not_allowed("a reference to an outer query"));
         }
         self.settle(&mut query, &|_| None)?;
         let locks = std::mem::take(&mut query.locks);
@@ -43,7 +45,10 @@ impl Binder<'_> {
         if skips_unmatched && wait == RowWait::Skip {
             return Err(not_allowed("SKIP LOCKED in a LATERAL subquery of an outer join"));
         }
-        let window = if wait == RowWait::Skip { take_window(&mut query) } else { None };
+        if is_correlated && (skips_unmatched || !query.sets.is_empty()) {
+            return Err(not_allowed("a set-returning function or an outer LATERAL join in a correlated subquery"));
+        }
+        let window = if wait == RowWait::Skip && !is_correlated { take_window(&mut query) } else { None };
         let columns = query.columns();
         let mut relations = std::mem::take(&mut query.relations);
         let mut lock = BoundLock {
@@ -58,11 +63,33 @@ impl Binder<'_> {
         };
         for RowLock { relation, .. } in locks {
             let stored = self.stored_columns(relation, &mut relations[relation], &[], &mut lock)?;
-            lock.rows.insert(lock.rows.uses.len(), stored, ColumnUse::External);
+            if is_correlated {
+                Arc::make_mut(&mut lock.rows.query).targets.extend(stored.into_iter().map(|(_, value)| value));
+            } else {
+                lock.rows.insert(lock.rows.uses.len(), stored, ColumnUse::External);
+            }
         }
         Arc::make_mut(&mut lock.rows.query).relations = relations;
+        if is_correlated {
+            return Ok(self.with_correlated_lock(lock));
+        }
         let index = self.add_part(BoundOperation::Lock(Box::new(lock)), true);
         Ok(reader_of(columns, Source::Part { index, query: None }))
+    }
+
+    /// Returns the query of a lock, which takes its row locks itself in each run. The part is left with no rows to lock.
+    fn with_correlated_lock(&mut self, mut lock: BoundLock) -> Query {
+        let targets = vec![Expr::new(Node::Constant(true.into()), Type::Bool)];
+        let constant = Query { targets, names: vec!["row".to_owned()], ..Query::default() };
+        let rows = std::mem::replace(&mut lock.rows, OutputQuery::new(constant, ColumnUse::Internal));
+        let (tables, is_shared, wait) = (std::mem::take(&mut lock.locked), lock.is_shared, lock.wait);
+        let part = self.add_part(BoundOperation::Lock(Box::new(BoundLock { width: 1, ..lock })), true);
+        Query {
+            correlated_lock: Some(Arc::new(CorrelatedLock { part, tables, is_shared, wait })),
+            volatility: rows.query.volatility.max(Volatility::Volatile),
+            may_vary: true,
+            ..Arc::unwrap_or_clone(rows.query)
+        }
     }
 
     /// Adds the tables of a relation to a lock, and returns their columns. A view or subquery is made to pass them on.

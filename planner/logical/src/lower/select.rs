@@ -111,7 +111,10 @@ impl Lowering<'_> {
         keeps_keys: bool,
     ) -> Result<(Rows, Vec<SortExpr>)> {
         let late_terms = std::mem::take(&mut self.frame().terms_after_sort);
-        let is_postponed = postponed(query) || !late_terms.is_empty() || self.may_fail_beyond_limit(query)?;
+        let is_postponed = postponed(query)
+            || !late_terms.is_empty()
+            || query.correlated_lock.is_some()
+            || self.may_fail_beyond_limit(query)?;
         let (mut plan, mut values, order) = match &query.distinct {
             Some(Distinct::On(on)) if has_late_sets(query, on) => self.distinct_first(plan, query, keys, on)?,
             _ if is_postponed => self.keys_first(plan, query, keys)?,
@@ -120,6 +123,7 @@ impl Lowering<'_> {
         if !late_terms.is_empty() {
             plan = filtered(keep_sort(plan)?, joined(late_terms, Operator::And))?;
         }
+        plan = self.lock_rows(plan, query)?;
         plan = self.limit(plan, query, &order)?;
         values.truncate(query.names.len());
         if postponed(query) && query.sets.is_empty() {

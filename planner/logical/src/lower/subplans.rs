@@ -6,6 +6,7 @@
 //! | a subquery that reads or changes the state that other calls use | a join would run before or after all of them |
 //! | an uncorrelated volatile subquery of a recursive term | a join would run again in each step |
 //! | a subquery that may fail, in a very long OR | each join would repeat all conditions before it |
+//! | a correlated subquery with FOR UPDATE | a join would lock rows beyond its limit |
 //! | in a lazy plan, each subquery | a join evaluates it for excluded rows |
 //! | in a cautious plan, a correlated subquery that may fail | the same |
 
@@ -51,7 +52,7 @@ impl Lowering<'_> {
         let plan = Arc::clone(&subquery_of(&value.expr).ok_or_else(|| lost("a subquery"))?.subquery);
         let levels_max = JOINED_LEVELS_MAX.saturating_sub(self.subquery_depth).max(SUBPLAN_LEVELS - 1);
         let is_deep = nests_deeper_than(&value.expr, levels_max);
-        let is_interleaved = !self.interleaved_accesses(query).is_empty();
+        let is_interleaved = self.locks_rows(query) || !self.interleaved_accesses(query).is_empty();
         let is_lazy = self.is_lazy || self.is_last_attempt() && self.may_fail_as_join(&plan)?;
         let is_on_demand = is_interleaved
             || is_lazy
@@ -178,7 +179,7 @@ impl Lowering<'_> {
         Ok(Value::new(ScalarUDF::from(call).call(arguments), data_type))
     }
 
-    fn subplan_context(&mut self, plan: &LogicalPlan) -> Result<SubplanContext> {
+    pub(super) fn subplan_context(&mut self, plan: &LogicalPlan) -> Result<SubplanContext> {
         check_size(plan)?;
         self.is_speculative = true;
         let runner = self.statement.relations.subplan_runner();

@@ -200,7 +200,14 @@ impl WriteExecutor<'_> {
         let mut context = WriteContext::new(&catalog, parameters, &cancel);
         let _results = Box::pin(self.run_parts_of_definition(&bound, &mut context, &writer.snapshot)).await?;
         let BoundOperation::Insert(insert) = &bound.main else { return Ok(()) };
-        self.insert_query(writer, insert, &context).await
+        if !bound.has_steps() {
+            return self.insert_query(writer, insert, &context).await;
+        }
+        // A correlated subquery locks its rows at the pinned snapshot.
+        let pinned = self.session.open_mut()?.pin(Some(writer.snapshot.clone()));
+        let result = self.insert_query(writer, insert, &context).await;
+        self.session.open_mut()?.pin(pinned);
+        result
     }
 }
 

@@ -10,22 +10,24 @@ use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_binder::statement::BoundLock;
-use meridian_planner_binder::tree::RowWait;
+use meridian_planner_binder::tree::{CorrelatedLock, RowWait};
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{
     INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, LOCK_NOT_AVAILABLE,
     SERIALIZATION_FAILURE,
 };
+use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::ConstraintChecker;
 use super::executor::WriteExecutor;
+use super::routine_host::RoutineHost;
 use super::table_writer::commit_own;
 use super::update_delete::whole_rows;
 use super::write_context::WriteContext;
 use crate::query::PlannedQuery;
 use crate::query::cursors::LockedRows;
 use crate::statement_snapshot::StatementSnapshot;
-use crate::stream::{collect, ready_within, start};
+use crate::stream::{collect, ready_within};
 
 /// The rows of a query, each followed by the rows of the tables to lock.
 struct Candidates {
@@ -44,27 +46,16 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
-        let WriteContext { catalog, cancel, .. } = *context;
+        let cancel = context.cancel;
         let width = query.width;
         let PlannedQuery { mut columns, plan, .. } = self.plan_output(&query.rows, context).await?;
-        let (offset, limit) = self.window(query, context).await?;
+        let window = self.window(query, context).await?;
         let (schema, plan) = (plan.schema(), self.session.watched.note(plan)?);
-        let (rows, memory) =
-            collect(start(plan, &self.session.gateway, cancel)?, &schema, &self.session.gateway).await?;
+        let rows = self.session.run_plan(plan, None, cancel).await?;
+        let (rows, memory) = collect(rows, &schema, &self.session.gateway).await?;
         let candidates =
             Candidates { rows, width, tables: query.locked.clone(), skips_unmatched: query.skips_unmatched, snapshot };
-        let skips_changed = !self.session.keeps_snapshot();
-        let mut checker = self.checker(None, catalog, candidates.snapshot.command, cancel);
-        checker.is_shared = query.is_shared;
-        if query.wait != RowWait::Wait {
-            checker.wait = LockWait::No;
-        }
-        let kept = match query.wait {
-            RowWait::Skip => candidates.lock_free(&mut checker, offset, limit, skips_changed).await,
-            RowWait::Wait | RowWait::Fail => candidates.lock_all(&mut checker).await,
-        };
-        commit_own(self.give_back(checker)).await?;
-        let kept = kept?;
+        let kept = self.lock_candidates(&candidates, query.is_shared, query.wait, window, context).await?;
         if self.session.cursor_locks.are_wanted && !query.skips_unmatched {
             let held = memory.new_empty();
             held.try_grow(memory.size())?;
@@ -74,6 +65,44 @@ impl WriteExecutor<'_> {
         let rows = kept.project(&(0..width).collect::<Vec<_>>())?;
         columns.truncate(width);
         Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready_within(rows, memory), tag: "SELECT" })
+    }
+
+    /// Locks one row of a correlated subquery, at the pinned snapshot. Returns false if the row is skipped.
+    pub(crate) async fn lock_correlated(
+        &mut self,
+        lock: &CorrelatedLock,
+        row: RecordBatch,
+        cancel: &CancellationToken,
+    ) -> Result<bool, SqlError> {
+        let snapshot = self.session.statement_snapshot(cancel).await?;
+        let catalog = self.session.statement_catalog(&snapshot);
+        let candidates =
+            Candidates { rows: row, width: 0, tables: lock.tables.clone(), skips_unmatched: false, snapshot };
+        let context = WriteContext::new(&catalog, &[], cancel);
+        Ok(self.lock_candidates(&candidates, lock.is_shared, lock.wait, (0, 1), &context).await?.num_rows() > 0)
+    }
+
+    /// Returns the rows that SKIP LOCKED keeps within its offset and limit, or else all.
+    async fn lock_candidates(
+        &mut self,
+        candidates: &Candidates,
+        is_shared: bool,
+        wait: RowWait,
+        (offset, limit): (usize, usize),
+        context: &WriteContext<'_>,
+    ) -> Result<RecordBatch, SqlError> {
+        let skips_changed = !self.session.keeps_snapshot();
+        let mut checker = self.checker(None, context.catalog, candidates.snapshot.command, context.cancel);
+        checker.is_shared = is_shared;
+        if wait != RowWait::Wait {
+            checker.wait = LockWait::No;
+        }
+        let kept = match wait {
+            RowWait::Skip => candidates.lock_free(&mut checker, offset, limit, skips_changed).await,
+            RowWait::Wait | RowWait::Fail => candidates.lock_all(&mut checker).await,
+        };
+        commit_own(self.give_back(checker)).await?;
+        kept
     }
 
     /// OFFSET and LIMIT of SKIP LOCKED.

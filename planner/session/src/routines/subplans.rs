@@ -3,7 +3,9 @@
 use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use arrow::array::RecordBatch;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
@@ -11,8 +13,10 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::supervision::{Limits, block_on};
+use meridian_planner_binder::tree::CorrelatedLock;
 use meridian_planner_logical::subplan::SubplanRunner;
 use meridian_planner_physical::joins::{Options, prepare};
 use meridian_planner_physical::table::survey_tables;
@@ -62,6 +66,23 @@ impl SubplanRunner for SessionHost {
             let tasks = self.gateway.tasks_for(texts_of(plan.as_ref()));
             Ok(execute_stream(plan, tasks)?.map_err(SqlError::from).boxed())
         })
+    }
+
+    fn expect_row_locks(&self) {
+        self.expects_writes.store(true, Ordering::Relaxed);
+    }
+
+    fn lock_row(&self, lock: &CorrelatedLock, row: RecordBatch) -> Result<bool, SqlError> {
+        let caller = self.caller().clone();
+        let misplaced = || SqlError::unsupported("FOR UPDATE of a correlated subquery is not supported in this clause");
+        let borrower = caller.borrower.upgrade().ok_or_else(misplaced)?;
+        let mut is_locked = false;
+        self.block_on(Box::pin(async {
+            let mut session = borrower.lock().await;
+            is_locked = session.as_mut().ok_or_else(canceled)?.dml().lock_correlated(lock, row, &caller.cancel).await?;
+            Ok::<_, SqlError>(())
+        }))?;
+        Ok(is_locked)
     }
 
     fn block_on(&self, work: BoxFuture<'_, Result<(), SqlError>>) -> Result<(), SqlError> {
