@@ -98,7 +98,7 @@ fn floors(catalog: &[CatalogObject]) -> Floors {
         let oid = match object {
             CatalogObject::Table(table) => {
                 floors.hypertable = floors.hypertable.max(table.hypertable().map_or(0, |hypertable| hypertable.id));
-                table.constraints.iter().map(|constraint| constraint.oid).fold(table.id.0, u32::max)
+                table.part_oids().fold(table.id.0, u32::max)
             }
             CatalogObject::Job(job) => {
                 floors.job = floors.job.max(job.id.0);

@@ -103,9 +103,9 @@ impl Runner {
         let view = self.cluster.confirmed_view(deadline()).await?.of_database(asked.target.id);
         let mut adoption = Adoption::try_new(source, &view, old, new)?;
         adoption.adopt_types()?;
-        let constraints = adoption.table.constraints.iter().map(|constraint| constraint.oid);
+        adoption.adopt_policies();
         let sequences = adoption.sequences().map(|sequence| sequence.oid);
-        let old_oids: Vec<u32> = [old.id.0].into_iter().chain(constraints).chain(sequences).collect();
+        let old_oids: Vec<u32> = [old.id.0].into_iter().chain(adoption.table.part_oids()).chain(sequences).collect();
         let allocate = Command::AllocateOids { count: old_oids.len() as u32 };
         let (Reply::Oid(first), _) = self.cluster.meta.propose(allocate, deadline()).await? else {
             return Err(Refusal::Protocol("the catalog gave no OIDs".to_owned()));
@@ -218,6 +218,27 @@ impl<'a> Adoption<'a> {
         Ok(())
     }
 
+    /// The rows of a continuous aggregate lose their inherited policies, so only the owner may then see them.
+    fn adopt_policies(&mut self) {
+        let mut security = std::mem::take(&mut self.table.row_security);
+        security.map_roles(|role| self.role(role));
+        security.is_enabled |= self.inherits_policies(self.old.id);
+        self.table.row_security = security;
+    }
+
+    fn inherits_policies(&self, id: TableId) -> bool {
+        self.objects().any(|object| {
+            let (ObjectKind::View(view), Some(aggregate)) = (&object.kind, object.continuous()) else { return false };
+            let is_read = |table: &Table| {
+                table.id == aggregate.source
+                    || view.query.to_lowercase().contains(&table.name.to_lowercase().replace('"', "\"\""))
+            };
+            aggregate.materialization == id
+                && (self.source.tables().any(|table| table.row_security.is_enabled && is_read(table))
+                    || self.inherits_policies(aggregate.source))
+        })
+    }
+
     fn renumber(&mut self, oids: BTreeMap<u32, u32>) {
         self.table.id = TableId(oids[&self.old.id.0]);
         if let TableKind::Hypertable(hypertable) = &mut self.table.kind {
@@ -227,6 +248,7 @@ impl<'a> Adoption<'a> {
             (constraint.oid, constraint.name) = (oids[&constraint.oid], self.free_name(&constraint.name));
             self.table.constraints.push(constraint);
         }
+        self.table.row_security.policies.iter_mut().for_each(|policy| policy.oid = oids[&policy.oid]);
         self.oids = oids;
     }
 
@@ -312,6 +334,7 @@ impl<'a> Adoption<'a> {
         let table = &self.table;
         let mut texts: Vec<&String> = table.schema.columns.iter().flat_map(|column| &column.default).collect();
         texts.extend(table.hypertable().and_then(|hypertable| hypertable.integer_now.as_ref()));
+        texts.extend(table.row_security.policies.iter().flat_map(|policy| policy.conditions()));
         for generated in &table.generated {
             if let GeneratedKind::Stored(text) = &generated.kind {
                 texts.push(text);
@@ -337,7 +360,7 @@ impl<'a> Adoption<'a> {
     }
 
     fn missing_roles(&self) -> BTreeSet<String> {
-        let mut ids = BTreeSet::new();
+        let mut ids: BTreeSet<_> = self.old.row_security.roles().collect();
         for object in &self.source.catalog {
             if let CatalogObject::Access(access) = object
                 && self.oids.contains_key(&access.object)

@@ -165,7 +165,9 @@ impl Taking<'_> {
             bytes_sent: objects().filter(|object| object.number == number).map(|object| object.bytes).sum(),
             contents: Some(stored.clone()),
             timeline: None,
-            has_view_options: cut.view.objects().any(|object| object.view_options().is_some()),
+            has_access_rules: cut.view.objects().any(|object| object.view_options().is_some())
+                || cut.view.tables().any(|table| table.row_security.is_used())
+                || cut.view.roles().any(|role| role.bypasses_row_security),
         };
         Ok(Backup { cluster: self.writer.cluster, descriptor })
     }

@@ -122,6 +122,7 @@ mod tests {
         Table {
             database: meridian_proto::DatabaseId::MAIN,
             skips_foreign_keys: false,
+            row_security: Box::default(),
             id: TableId(16_384),
             namespace: "public".to_owned(),
             name: "cpu".to_owned(),

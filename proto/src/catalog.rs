@@ -13,6 +13,7 @@ use crate::refusal::Refusal;
 use crate::release::Release;
 use crate::replicas::ReplicaSet;
 use crate::role::{Access, Role};
+use crate::row_security::RowSecurity;
 use crate::schema::TableSchema;
 use crate::series::{SeriesLayout, SeriesReason};
 use crate::sqlstate::BAD_HYPERTABLE_INDEX_DEFINITION;
@@ -47,6 +48,7 @@ pub struct Table {
     pub generated: Vec<Generated>,
     /// Set by DISABLE TRIGGER ALL: writes to the table neither check nor follow foreign keys.
     pub skips_foreign_keys: bool,
+    pub row_security: Box<RowSecurity>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -406,6 +408,12 @@ impl Table {
     #[must_use]
     pub fn generated(&self, column: ColumnId) -> Option<&GeneratedKind> {
         self.generated.iter().find(|generated| generated.column == column).map(|generated| &generated.kind)
+    }
+
+    /// The OIDs of the table's constraints and policies.
+    pub fn part_oids(&self) -> impl Iterator<Item = u32> {
+        let policies = self.row_security.policies.iter().map(|policy| policy.oid);
+        self.constraints.iter().map(|constraint| constraint.oid).chain(policies)
     }
 
     /// The table's primary key.

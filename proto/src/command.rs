@@ -224,7 +224,7 @@ impl Command {
             {
                 ClusterVersion::SECOND
             }
-            _ if self.has_missing_values() => ClusterVersion::SECOND,
+            _ if self.has_missing_values() || self.has_row_security() => ClusterVersion::SECOND,
             _ => self.types().into_iter().map(SqlType::version).max().unwrap_or_default(),
         }
     }
@@ -245,6 +245,20 @@ impl Command {
             _ => Vec::new(),
         };
         columns.into_iter().flatten().map(|column| &column.sql_type).collect()
+    }
+
+    fn has_row_security(&self) -> bool {
+        match self {
+            Self::AlterTable { table, .. } => table.row_security.is_used(),
+            Self::CreateRole(role) | Self::AlterRole(role) => role.bypasses_row_security,
+            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::AddTables(tables)), .. } => {
+                tables.iter().any(|table| table.row_security.is_used())
+            }
+            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::Publish(restored)), .. } => {
+                restored.iter().any(|object| matches!(object, CatalogObject::Role(role) if role.bypasses_row_security))
+            }
+            _ => false,
+        }
     }
 
     fn has_missing_values(&self) -> bool {

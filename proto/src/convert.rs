@@ -6,6 +6,7 @@
 mod database;
 mod catalog;
 mod role;
+mod row_security;
 mod command;
 mod constraint;
 mod continuous;

@@ -38,6 +38,7 @@ pub mod object;
 pub mod replicas;
 pub mod placement;
 pub mod role;
+pub mod row_security;
 pub mod database;
 pub mod start;
 pub mod table_lock;

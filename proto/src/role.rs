@@ -41,6 +41,8 @@ pub struct Role {
     pub inherits: bool,
     pub creates_roles: bool,
     pub creates_databases: bool,
+    /// BYPASSRLS, which the members of a role do not inherit.
+    pub bypasses_row_security: bool,
     pub can_login: bool,
     /// `None`: no limit.
     pub connections_max: Option<u32>,

@@ -190,7 +190,7 @@ impl Store {
 
     /// Makes a backup exist.
     pub async fn publish(&self, backup: &Backup) -> Result<(), Refusal> {
-        let version = if backup.descriptor.has_view_options { BACKUP_FORMAT_VERSION } else { FIRST_FORMAT_VERSION };
+        let version = if backup.descriptor.has_access_rules { BACKUP_FORMAT_VERSION } else { FIRST_FORMAT_VERSION };
         self.write_versioned(&path_in(backup.cluster, DESCRIPTORS, backup.number()), version, &backup.descriptor).await
     }
 

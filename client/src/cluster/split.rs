@@ -180,6 +180,7 @@ mod tests {
         Table {
             database: meridian_proto::DatabaseId::MAIN,
             skips_foreign_keys: false,
+            row_security: Box::default(),
             id: TableId(20_000),
             namespace: "public".to_owned(),
             name: "t".to_owned(),

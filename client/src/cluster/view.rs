@@ -287,7 +287,7 @@ impl CatalogView {
     /// Comments by object and column. Those on databases belong to the cluster.
     pub fn comments(&self) -> impl Iterator<Item = ((u32, ColumnId), &str)> {
         let constraints = OnceCell::<HashSet<u32>>::new();
-        let of_constraints = || self.tables().flat_map(|table| &table.constraints).map(|of| of.oid).collect();
+        let of_constraints = || self.tables().flat_map(|table| table.part_oids()).collect();
         let known_as = move |key: u32| {
             let Some(scope) = self.scope else { return Some(key) };
             let is_own = match (self.tables.get(&TableId(key)), self.objects.get(&key)) {

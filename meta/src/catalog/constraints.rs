@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use meridian_proto::catalog::{CatalogObjectKey, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey};
+use meridian_proto::role::EVERYBODY;
 use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_OBJECT, DUPLICATE_TABLE, FEATURE_NOT_SUPPORTED, INVALID_FOREIGN_KEY,
     INVALID_SCHEMA_NAME, INVALID_TABLE_DEFINITION, UNDEFINED_TABLE,
@@ -132,6 +133,9 @@ impl Catalog {
                 INVALID_SCHEMA_NAME,
                 format!("schema \"{}\" does not exist", table.namespace),
             ));
+        }
+        if let Some(role) = table.row_security.roles().find(|role| *role != EVERYBODY && !self.has_role(*role)) {
+            return Err(Refusal::Conflict(format!("role {role} was dropped")));
         }
         check_columns(&table.schema.columns)?;
         let greatest = table.schema.columns.iter().map(|column| column.id).max().unwrap_or_default();

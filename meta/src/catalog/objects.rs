@@ -244,7 +244,7 @@ impl Catalog {
         if self.comments.is_empty() || !self.changed.iter().any(is_definition) {
             return;
         }
-        let constraints: BTreeSet<u32> = self.tables.values().flat_map(|of| &of.constraints).map(|of| of.oid).collect();
+        let constraints: BTreeSet<u32> = self.tables.values().flat_map(|table| table.part_oids()).collect();
         let is_there = |(oid, column): &(u32, ColumnId)| match self.tables.get(&TableId(*oid)) {
             Some(table) => column.0 == 0 || table.schema.column(*column).is_some(),
             None => {

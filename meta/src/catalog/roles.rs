@@ -54,7 +54,8 @@ impl Catalog {
         }
         let names = |access: &Access| access.owner == id || access.grants.iter().any(|grant| grant.grantee == id);
         let has_jobs = self.jobs.values().any(|job| job.action.as_ref().is_some_and(|action| action.owner == id));
-        if self.access.values().any(|access| names(access)) || has_jobs {
+        let has_policies = self.tables.values().any(|table| table.row_security.roles().any(|role| role == id));
+        if self.access.values().any(|access| names(access)) || has_jobs || has_policies {
             let message = format!("role \"{}\" cannot be dropped because some objects depend on it", role.name);
             let hint = Some("Use REASSIGN OWNED BY and DROP OWNED BY first.".to_owned());
             return Err(Refusal::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint });

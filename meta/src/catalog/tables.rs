@@ -45,6 +45,7 @@ impl Catalog {
             id,
             database: self.scope,
             skips_foreign_keys: false,
+            row_security: Box::default(),
             namespace: create.namespace,
             name: create.name,
             schema: TableSchema { version: SchemaVersion(1), columns: numbered(create.columns) },

@@ -85,7 +85,7 @@ fn oids_of<'a>(tables: &'a [Table], objects: &'a [Object]) -> impl Iterator<Item
         ObjectKind::Domain(domain) => domain.checks.as_slice(),
         _ => &[],
     });
-    let constraints = tables.iter().flat_map(|table| &table.constraints).chain(checks).map(|of| of.oid);
+    let constraints = tables.iter().flat_map(|table| table.part_oids()).chain(checks.map(|check| check.oid));
     tables.iter().map(|table| table.id.0).chain(objects.iter().map(|object| object.oid)).chain(constraints)
 }
 
@@ -102,6 +102,7 @@ impl Renumbering {
         table.id = self.of_table(table.id);
         table.schema.columns.iter_mut().for_each(|column| self.column(column));
         table.constraints.iter_mut().for_each(|constraint| self.constraint(constraint));
+        table.row_security.policies.iter_mut().for_each(|policy| policy.oid = self.of(policy.oid));
         table
     }
 

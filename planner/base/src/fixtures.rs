@@ -135,6 +135,7 @@ fn table(id: u32, name: &str, columns: Vec<Column>, kind: TableKind) -> Table {
     Table {
         database: meridian_proto::DatabaseId::MAIN,
         skips_foreign_keys: false,
+        row_security: Box::default(),
         id: TableId(id),
         namespace: "public".to_owned(),
         name: name.to_owned(),

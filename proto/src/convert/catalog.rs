@@ -244,6 +244,7 @@ impl From<Table> for wire::Table {
             generated: into_all(table.generated),
             database: table.database.wire(),
             skips_foreign_keys: table.skips_foreign_keys,
+            row_security: Some(*table.row_security).filter(|security| security.is_used()).map(Into::into),
         }
     }
 }
@@ -272,6 +273,7 @@ impl TryFrom<wire::Table> for Table {
             generated: convert_all(wire.generated)?,
             database: DatabaseId::of_wire(wire.database),
             skips_foreign_keys: wire.skips_foreign_keys,
+            row_security: Box::new(wire.row_security.unwrap_or_default().try_into()?),
         })
     }
 }
@@ -686,6 +688,7 @@ mod tests {
             id: TableId(16_390),
             database: DatabaseId(16_385),
             skips_foreign_keys: true,
+            row_security: Box::default(),
             namespace: "public".into(),
             name: "weather".into(),
             schema: TableSchema {

@@ -43,6 +43,7 @@ impl MemoryCatalog {
             last_column: ColumnId(2),
             generated: Vec::new(),
             skips_foreign_keys: false,
+            row_security: Box::default(),
         });
         Self(tables.map(Arc::new).collect())
     }

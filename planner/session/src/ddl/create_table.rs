@@ -181,6 +181,7 @@ pub(crate) fn defined(
         id: TableId(0),
         database: catalog.view.current_database(),
         skips_foreign_keys: false,
+        row_security: Box::default(),
         namespace,
         name: create.table.name.clone(),
         schema: TableSchema { version: SchemaVersion(1), columns: Vec::new() },
