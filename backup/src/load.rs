@@ -119,6 +119,13 @@ impl Runner {
             plan.notices
                 .push(format!("\"{name}\" gets replication factor {nodes}, not {wanted}, for lack of data nodes"));
         }
+        for table in plan.tables.values_mut() {
+            let replicas = if table.hypertable().is_some() { table.replication_factor } else { nodes };
+            if table.in_sync_min > replicas {
+                let (wanted, name) = (std::mem::replace(&mut table.in_sync_min, replicas), &table.name);
+                plan.notices.push(format!("\"{name}\" gets min_in_sync_replicas {replicas}, not {wanted}"));
+            }
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use futures::future::{BoxFuture, Shared};
 use meridian_client::cluster::{CatalogView, CatalogWatch, Cluster, MetaClient};
 use meridian_engine::{ChunkSpec, Shard, SortKey};
 use meridian_proto::catalog::{Chunk, ChunkState, Table};
+use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Refusal, SchemaVersion, Ts};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -295,7 +296,7 @@ impl LocalChunk {
         ChunkSpec {
             chunk: self.chunk.id,
             table: self.table.id,
-            replicas: self.chunk.replicas(),
+            replicas: ReplicaSet { in_sync_min: self.table.in_sync_min.into(), ..self.chunk.replicas() },
             schema: self.table.schema.clone(),
             sort: sort_key(&self.table),
             max_read,

@@ -19,6 +19,7 @@ mod history;
 mod proposals;
 mod time_marks;
 pub mod image;
+mod in_sync_min;
 mod jobs;
 mod moves;
 mod nodes;
@@ -160,6 +161,7 @@ impl Catalog {
         };
         self.drop_stray_comments();
         self.update_series(&definitions.tables);
+        self.publish_in_sync_mins(&definitions.tables);
         // A batch that was rolled back and a command without effect do not change the version.
         if !self.changed.is_empty() {
             self.version = version;

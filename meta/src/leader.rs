@@ -61,6 +61,8 @@ pub struct Observed {
     reports: Mutex<BTreeMap<NodeId, wire::NodeReport>>,
     /// When each data node last answered a call to its address.
     answers: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The process of each data node that takes connections at the node's address.
+    reached: Mutex<BTreeMap<NodeId, Incarnation>>,
     /// The answers to the next heartbeats of data nodes.
     orders: Mutex<BTreeMap<NodeId, wire::GiveBack>>,
 }
@@ -90,6 +92,20 @@ impl Observed {
 
     pub fn note_answer(&self, node: NodeId) {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
+    }
+
+    pub fn note_reached(&self, node: NodeId, incarnation: Incarnation, is_reached: bool) {
+        let mut reached = self.reached.lock().unwrap_or_else(PoisonError::into_inner);
+        match reached.get(&node) {
+            Some(later) if *later > incarnation => None,
+            _ if is_reached => reached.insert(node, incarnation),
+            _ => reached.remove(&node),
+        };
+    }
+
+    #[must_use]
+    pub fn is_reached(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.reached.lock().unwrap_or_else(PoisonError::into_inner).get(&node) == Some(&incarnation)
     }
 
     /// Whether a data node other than `node` has answered a call within this time.

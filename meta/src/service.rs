@@ -2,6 +2,7 @@
 
 mod admission;
 mod cut;
+mod margins;
 mod placement_status;
 mod reach;
 mod time_zones;
@@ -502,11 +503,12 @@ impl Running {
 
     async fn follow_reports(self, mut reports: Streaming<wire::NodeReport>, orders: Orders) {
         let Some(Ok(first)) = reports.next().await else { return };
-        let (node, is_reached) = (NodeId(first.node), AtomicBool::new(true));
+        let (node, incarnation, is_reached) =
+            (NodeId(first.node), Incarnation(first.incarnation), AtomicBool::new(true));
         tokio::select! {
             biased;
             () = self.answer_reports(tokio_stream::once(Ok(first)).chain(reports), orders, &is_reached) => {}
-            () = self.watch_reach(node, &is_reached) => {}
+            () = self.watch_reach(node, incarnation, &is_reached) => {}
         }
     }
 
@@ -624,6 +626,7 @@ impl Running {
             objection: self.object_to(request).unwrap_or_default(),
             mark: self.group.own_start().mark.0,
             placement: None,
+            has_quorum: self.group.is_undoubted_leader() && !self.group.is_resting(),
             cluster_version: self.group.read(|state| state.catalog.cluster_version()).0,
         }
     }
@@ -639,6 +642,7 @@ impl Running {
                     disk_free_bytes: heartbeat.map_or(0, |heartbeat| heartbeat.disk_free_bytes),
                     disk_used_bytes: heartbeat.map_or(0, |heartbeat| heartbeat.disk_used_bytes),
                     chunks: catalog.copy_count(node) as u64,
+                    is_unreached: node.role == NodeRole::Data && !self.observed.is_reached(node.id, node.incarnation),
                 }
             };
             catalog.nodes().map(status).collect()

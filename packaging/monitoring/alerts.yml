@@ -32,6 +32,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Chunks have no live primary; see meridian_information.placement."
+      - alert: MeridianChunksReadOnly
+        expr: max by (job) (meridian_chunks_read_only) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Chunks are below their min_in_sync_replicas, and reject writes."
       - alert: MeridianChunksLackCopies
         expr: max by (job) (meridian_chunks_under_replicated) > 0
         for: 15m

@@ -61,6 +61,17 @@ tests:
             exp_annotations: { summary: "Chunks have no live primary; see meridian_information.placement." }
   - interval: 1m
     input_series:
+      - series: 'meridian_chunks_read_only{job="meridian",instance="n:5436"}'
+        values: 0+0x30 3+0x30
+    alert_rule_test:
+      - { eval_time: 31m, alertname: MeridianChunksReadOnly }
+      - eval_time: 55m
+        alertname: MeridianChunksReadOnly
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: critical }
+            exp_annotations: { summary: "Chunks are below their min_in_sync_replicas, and reject writes." }
+  - interval: 1m
+    input_series:
       - series: 'meridian_chunks_under_replicated{job="meridian",instance="n:5436"}'
         values: 0+0x30 3+0x30
     alert_rule_test:

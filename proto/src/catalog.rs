@@ -16,12 +16,14 @@ use crate::role::{Access, Role};
 use crate::row_security::RowSecurity;
 use crate::schema::TableSchema;
 use crate::series::{SeriesLayout, SeriesReason};
-use crate::sqlstate::BAD_HYPERTABLE_INDEX_DEFINITION;
+use crate::sqlstate::{BAD_HYPERTABLE_INDEX_DEFINITION, INVALID_PARAMETER_VALUE};
 use crate::time::{TimeRange, TimeUs};
 use crate::workspace::Workspace;
 
 /// The setting with the number of copies of a new hypertable's chunks.
 pub const REPLICATION_FACTOR_DEFAULT: &str = "timescaledb.hypertable_replication_factor_default";
+/// The table option that sets [`Table::in_sync_min`].
+pub const IN_SYNC_MIN_OPTION: &str = "min_in_sync_replicas";
 /// Default chunk interval of a timestamp or date dimension: 7 days, as TimescaleDB's.
 pub const CHUNK_INTERVAL_US_DEFAULT: i64 = 7 * crate::time::US_PER_DAY;
 
@@ -39,6 +41,8 @@ pub struct Table {
     pub group: GroupId,
     /// Wanted number of copies of each chunk.
     pub replication_factor: u16,
+    /// Least number of in-sync replicas with which a chunk accepts writes (R26).
+    pub in_sync_min: u16,
     /// Catalog version at which the table was created.
     pub created: CatalogVersion,
     pub constraints: Vec<Constraint>,
@@ -184,6 +188,7 @@ pub struct Chunk {
 }
 
 impl Chunk {
+    /// The replicas without the table's minimum, which only the primary of an active chunk needs.
     #[must_use]
     pub fn replicas(&self) -> ReplicaSet {
         ReplicaSet {
@@ -414,6 +419,19 @@ impl Table {
     pub fn part_oids(&self) -> impl Iterator<Item = u32> {
         let policies = self.row_security.policies.iter().map(|policy| policy.oid);
         self.constraints.iter().map(|constraint| constraint.oid).chain(policies)
+    }
+
+    /// Rejects a replication factor with which the table could never be written.
+    pub fn check_in_sync_min(&self, replication_factor: u16) -> Result<(), Refusal> {
+        let Self { name, in_sync_min, .. } = self;
+        if *in_sync_min <= replication_factor {
+            return Ok(());
+        }
+        let message = format!(
+            "{IN_SYNC_MIN_OPTION} of table \"{name}\" ({in_sync_min}) must not exceed its replication factor \
+             ({replication_factor})"
+        );
+        Err(Refusal::catalog(INVALID_PARAMETER_VALUE, message))
     }
 
     /// The table's primary key.

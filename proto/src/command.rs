@@ -213,6 +213,12 @@ impl Command {
             | Self::FinishSchemaRename(_)
             | Self::SetCompression(SetCompression { is_by_time_alone: true, .. }) => ClusterVersion::SECOND,
             Self::Rehearsal => ClusterVersion::NEXT,
+            Self::AlterTable { table, .. } if table.in_sync_min > 1 => ClusterVersion::SECOND,
+            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::AddTables(tables)), .. }
+                if tables.iter().any(|table| table.in_sync_min > 1) =>
+            {
+                ClusterVersion::SECOND
+            }
             Self::Batch(commands) | Self::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {
                 commands.iter().map(Self::version).max().unwrap_or_default()
             }

@@ -202,6 +202,7 @@ mod tests {
             }),
             group: GroupId(1),
             replication_factor: 1,
+            in_sync_min: 1,
             created: CatalogVersion(1),
             constraints: vec![],
             last_column: ColumnId(9),

@@ -14,6 +14,7 @@ mod unique;
 
 mod ending;
 mod floor;
+mod in_sync_min;
 mod single;
 mod turns;
 mod workspace;

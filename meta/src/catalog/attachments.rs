@@ -94,6 +94,7 @@ impl Catalog {
         match change {
             TableChange::ReplicationFactor(factor) => {
                 check_factor(&table.name, factor, self.data_nodes().filter(|node| stays(&group, node)).count())?;
+                table.check_in_sync_min(factor)?;
                 group.replication_factor = factor;
             }
             TableChange::Attach(node) => {

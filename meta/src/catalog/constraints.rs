@@ -146,6 +146,9 @@ impl Catalog {
         table.group = was.group;
         table.replication_factor = was.replication_factor;
         table.created = was.created;
+        if was.hypertable().is_some() {
+            table.check_in_sync_min(was.replication_factor)?;
+        }
         // Nor does it change dimensions or compression, which have commands of their own.
         table.kind = was.kind.clone();
         let time = was.hypertable().map(|hypertable| hypertable.time_column);

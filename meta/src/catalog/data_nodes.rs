@@ -143,7 +143,7 @@ impl Catalog {
     fn check_spare(&self, node: &Node) -> Result<(), Refusal> {
         for table in self.tables.values() {
             let group = &self.groups[&table.group];
-            let needed = if is_reference(group) { 1 } else { usize::from(group.replication_factor) };
+            let needed = usize::from(if is_reference(group) { table.in_sync_min } else { group.replication_factor });
             let others =
                 self.data_nodes().filter(|other| other.id != node.id && stays(group, other) && !other.standing.is_lost);
             if stays(group, node) && others.take(needed).count() < needed {

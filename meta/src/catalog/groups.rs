@@ -42,9 +42,10 @@ impl Catalog {
     }
 
     /// Copies of reference tables: as many as any hypertable has, since its writes and joins may need them.
+    /// The number is never below a table's minimum of in-sync replicas.
     pub(super) fn reference_factor(&self) -> u16 {
         let factors = self.groups.values().filter(|group| !is_reference(group)).map(|group| group.replication_factor);
-        factors.fold(self.default_factor(), Ord::max)
+        factors.chain(self.tables.values().map(|table| table.in_sync_min)).fold(self.default_factor(), Ord::max)
     }
 
     /// Changes the number of copies of each reference table.

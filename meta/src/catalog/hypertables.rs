@@ -41,6 +41,7 @@ impl Catalog {
         let space = self.space_dimensions(&table, &create.space, time.id)?;
         let pinned = self.chosen_data_nodes(&create.data_nodes)?;
         let replication_factor = self.replication_factor(&create, &pinned)?;
+        table.check_in_sync_min(replication_factor)?;
         check_keys(&table, time.id, &space)?;
         self.check_no_reference_to(&table)?;
         self.check_sealed(&table, &create.sealed)?;

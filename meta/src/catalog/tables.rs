@@ -52,6 +52,7 @@ impl Catalog {
             kind: TableKind::Reference,
             group: GroupId(0),
             replication_factor: 1,
+            in_sync_min: 1,
             created: version,
             constraints: create.constraints,
             last_column,

@@ -61,7 +61,7 @@ impl Catalog {
     }
 
     /// Whether the table's chunks are being loaded. A second replica would be an empty one.
-    pub(super) fn is_being_restored(&self, table: &Table) -> bool {
+    pub(crate) fn is_being_restored(&self, table: &Table) -> bool {
         workspace_of(&table.namespace).and_then(|oid| self.workspaces.get(&oid)).is_some_and(|of| of.transfer.is_some())
     }
 

@@ -6,6 +6,7 @@ use meridian_proto::catalog::ChunkState;
 use meridian_proto::{ChunkId, NodeId, wire};
 
 use super::Running;
+use super::margins::Margins;
 use crate::catalog::Catalog;
 use crate::catalog::plan::{Heard, Move, Plan};
 
@@ -48,6 +49,7 @@ fn status(
     // A mere change of the preferred primary is no move.
     moves.retain(|of| of.target.len() != of.chunk.in_sync.len() || !without(&of.target, &of.chunk.in_sync).is_empty());
     moves.sort_by_key(|of| Reverse(of.state));
+    let Margins { read_only, at_minimum, zone_losses } = Margins::of(catalog);
     wire::PlacementStatus {
         chunks: health.chunks,
         under_replicated: health.under_replicated,
@@ -59,6 +61,9 @@ fn status(
         narrow_tables: catalog.narrow_tables(),
         unkeyed_tables: catalog.unkeyed_tables(large_chunks),
         damaged,
+        read_only,
+        at_minimum,
+        zone_losses,
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_client::cluster::data::never_connected;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::wire::data_node_client::DataNodeClient;
-use meridian_proto::{NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{Incarnation, NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -15,13 +15,15 @@ use super::Running;
 
 /// Pause between two calls to a node.
 const CALL_EVERY: Duration = Duration::from_secs(1);
+/// Pause after a call without a verdict. A node that has just started is not ready until it has answered.
+const CALL_AGAIN: Duration = Duration::from_millis(100);
 /// Longest wait for an answer. It is longer than the timeout of a new connection.
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
 /// Age up to which another node's answer shows that this leader can connect at all.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(3);
 
 enum Reach {
-    /// The node has answered, or this leader reaches no other data node either.
+    /// The node has answered.
     Fine,
     /// No answer in time. The node may be busy.
     Late,
@@ -31,9 +33,14 @@ enum Reach {
 
 impl Running {
     /// Keeps `is_reached` true unless the node takes no connections. Never returns.
-    pub(super) async fn watch_reach(&self, node: NodeId, is_reached: &AtomicBool) {
+    pub(super) async fn watch_reach(&self, node: NodeId, incarnation: Incarnation, is_reached: &AtomicBool) {
         loop {
-            match self.call_back(node).await {
+            let reach = self.call_back(node, self.observed.is_reached(node, incarnation)).await;
+            if !matches!(reach, Reach::Late) {
+                self.observed.note_reached(node, incarnation, matches!(reach, Reach::Fine));
+            }
+            let pause = if matches!(reach, Reach::Late) { CALL_AGAIN } else { CALL_EVERY };
+            match self.unless_isolated(node, reach) {
                 Reach::Refused(address) if is_reached.swap(false, Ordering::Relaxed) => {
                     warn!(%node, address, "a data node takes no connections at its address; its heartbeats do not count");
                 }
@@ -42,13 +49,13 @@ impl Running {
                 }
                 _ => {}
             }
-            sleep(CALL_EVERY).await;
+            sleep(pause).await;
         }
     }
 
     /// A primary that takes no connections hears no backup. It must not remove those that will replace it (R7).
     pub(super) async fn check_reach(&self, node: NodeId) -> Result<(), Refusal> {
-        match self.call_back(node).await {
+        match self.unless_isolated(node, self.call_back(node, true).await) {
             Reach::Fine => Ok(()),
             Reach::Late | Reach::Refused(_) => {
                 Err(Refusal::NodeDown(format!("the meta leader gets no answer at the address of node {node}")))
@@ -56,12 +63,13 @@ impl Running {
         }
     }
 
-    async fn call_back(&self, node: NodeId) -> Reach {
+    /// `was_reached`: the node's process has answered before, so one broken connection proves nothing.
+    async fn call_back(&self, node: NodeId, was_reached: bool) -> Reach {
         let Some(address) = self.address_to_call(node) else { return Reach::Fine };
         // A renewal of no transactions needs no shard, and changes nothing.
         let request = wire::RenewRequest { wire_version: WIRE_VERSION, transactions: Vec::new() };
         let mut client = DataNodeClient::new(self.channels.channel(&address));
-        let reach = match timeout(ANSWER_WAIT, client.renew(request)).await {
+        match timeout(ANSWER_WAIT, client.renew(request)).await {
             // A call within this process shows nothing about its network.
             Ok(Ok(_)) if self.channels.data_node(&address).is_some() => Reach::Fine,
             Ok(Ok(_)) => {
@@ -69,8 +77,14 @@ impl Running {
                 Reach::Fine
             }
             Ok(Err(status)) if never_connected(&status) => Reach::Refused(address),
+            // A proxy without a target accepts connections, and closes them.
+            Ok(Err(status)) if !was_reached && status.details().is_empty() => Reach::Refused(address),
             Ok(Err(_)) | Err(_) => Reach::Late,
-        };
+        }
+    }
+
+    /// A leader that reaches no other data node either cannot tell whose fault that is.
+    fn unless_isolated(&self, node: NodeId, reach: Reach) -> Reach {
         if self.observed.has_other_answer(node, ANSWER_AGE_MAX) { reach } else { Reach::Fine }
     }
 

@@ -143,6 +143,7 @@ fn table(id: u32, name: &str, columns: Vec<Column>, kind: TableKind) -> Table {
         kind,
         group: GroupId(1),
         replication_factor: 1,
+        in_sync_min: 1,
         created: CatalogVersion(1),
         constraints: vec![],
         last_column: ColumnId(9),

@@ -2,6 +2,7 @@
 //! knows routines only as objects of the catalog.
 
 mod constraints;
+mod in_sync_min;
 mod create_table;
 mod missing_value;
 mod alter_column;

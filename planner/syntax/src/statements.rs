@@ -8,6 +8,7 @@ pub mod sequences;
 pub mod indexes;
 pub mod constraints;
 pub mod columns;
+pub mod in_sync_min;
 pub mod alter_table;
 pub mod hypertable;
 pub(crate) mod compression_settings;

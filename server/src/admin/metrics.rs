@@ -54,6 +54,7 @@ const ACCESS_GAUGES: &[AccessMetric] = &[
 const PLACEMENT_GAUGES: &[PlacementMetric] = &[
     ("meridian_chunks_under_replicated", "Chunks with too few live copies in sync.", |p| p.under_replicated),
     ("meridian_chunks_unavailable", "Chunks without a live primary.", |p| p.unavailable),
+    ("meridian_chunks_read_only", "Chunks below their table's min_in_sync_replicas.", |p| p.read_only),
     ("meridian_chunks_to_move", "Chunks with a move or repair that is not done.", |p| p.move_count),
     ("meridian_copies_damaged", "Damaged copies that no other copy can replace.", |p| p.damaged.len() as u64),
 ];

@@ -49,6 +49,7 @@ mod hangs;
 mod hidden_order;
 mod hypertables;
 mod ignored_clauses;
+mod in_sync_min;
 mod indexes;
 mod jobs;
 mod joins;

@@ -109,6 +109,9 @@ impl Transaction {
         self.start_encoded(earlier);
         self.start_traces().await?;
         self.settle().await?;
+        if let Some(Decide { participants, .. }) = self.core.abort() {
+            self.inner.wait_for_replicas(&participants).await?;
+        }
         self.confirm_old_locks().await?;
         self.raise_floor().await?;
         Ok(last)
@@ -153,6 +156,7 @@ impl Transaction {
         self.ended = true;
         self.inner.open.forget_holder(self.id.sequence.0);
         let held = std::mem::take(&mut self.held);
+        let holder = decide.holder;
         self.hand_on(decide, commit, held).await;
         if commit == Ts(0) {
             return Err(CommitError::Aborted(Refusal::Aborted("by its decision holder".to_owned())));
@@ -160,6 +164,8 @@ impl Transaction {
         if !safer.is_empty() {
             self.inner.resolve_now(self.id, &safer, commit).await.map_err(CommitError::Unknown)?;
         }
+        // R26: a replica may have been lost while the commit record was on its way.
+        self.inner.wait_for_replicas(&[holder]).await.map_err(CommitError::Unknown)?;
         Ok(Some(commit))
     }
 

@@ -150,6 +150,7 @@ impl Transaction {
         let End::Decide(mut decide) = self.core.end() else {
             return self.inner.step(oid, WorkspaceStep::Prepare { commands, stages: None }).await.map(|_| None);
         };
+        self.inner.wait_for_replicas(&decide.participants).await?;
         let stages =
             Some(Stages { transaction: self.id, holder: decide.holder, participants: decide.participants.clone() });
         let prepared =

@@ -38,6 +38,7 @@ impl MemoryCatalog {
             kind: TableKind::Reference,
             group: GroupId(1),
             replication_factor: 1,
+            in_sync_min: 1,
             created: CatalogVersion(1),
             constraints: Vec::new(),
             last_column: ColumnId(2),

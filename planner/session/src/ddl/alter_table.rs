@@ -54,7 +54,10 @@ impl DdlExecutor<'_> {
         }
         let mode = change.actions.iter().map(lock_mode).max().unwrap_or(LockMode::AccessExclusive);
         self.session.lock_definition(&before, mode, &catalog, cancel).await?;
-        self.session.lock_table(before.id, None, cancel).await?;
+        // A row lock needs a write at the commit, which a table below its minimum would reject.
+        if !matches!(change.actions[..], [TableAction::SetInSyncMin(_)]) {
+            self.session.lock_table(before.id, None, cancel).await?;
+        }
         let mut actions: Vec<&TableAction> = change.actions.iter().collect();
         actions.sort_by_key(|action| pass(action));
         let (drops, rest) = actions.split_at(actions.partition_point(|action| pass(action) == 0));
@@ -106,6 +109,7 @@ impl DdlExecutor<'_> {
             TableAction::RenameColumn { from, to } => self.rename_column(table, from, to, &catalog).await,
             TableAction::SetNotNull { column, not_null } => self.set_not_null(id, column, *not_null, cancel).await,
             TableAction::SetDefault { column, default } => self.set_default(id, column, default.as_deref()).await,
+            TableAction::SetInSyncMin(count) => self.set_in_sync_min(table, *count, &catalog),
             TableAction::TuneColumn { column } => named_column(&table, column).map(drop),
             TableAction::ViewOptions(changes) => match changes.iter().find(|change| change.value.is_some()) {
                 Some(set) => {

@@ -42,7 +42,10 @@ impl DdlExecutor<'_> {
     ) -> Result<Outcome, SqlError> {
         let is_all = self.session.is_alone() && create.on_commit == OnCommit::PreserveRows && create.options.is_empty();
         if let Some(name) = self.new_table(create, is_all, cancel).await?.filter(|_| !create.options.is_empty()) {
-            Box::pin(self.apply_options(&create.options, &name, cancel)).await?;
+            if create.options.contains_key("hypertable") {
+                Box::pin(self.apply_options(&create.options, &name, cancel)).await?;
+            }
+            Box::pin(self.apply_in_sync_min(&create.options, &name)).await?;
         }
         Ok(done("CREATE TABLE"))
     }
@@ -188,6 +191,7 @@ pub(crate) fn defined(
         kind: TableKind::Reference,
         group: GroupId(0),
         replication_factor: 1,
+        in_sync_min: 1,
         created: CatalogVersion(0),
         last_column: ColumnId(0),
         constraints: Vec::new(),

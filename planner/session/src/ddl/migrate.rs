@@ -84,7 +84,14 @@ impl DdlExecutor<'_> {
         constraints.iter_mut().flat_map(|of| &mut of.columns).for_each(|id| *id = renumbered(*id));
         generated.iter_mut().for_each(|of| of.column = renumbered(of.column));
         self.session.keep(Command::DropTable { namespace: namespace.clone(), name: name.clone(), if_exists: false })?;
-        self.session.keep_table(Table { namespace, name, constraints, generated, ..new })?;
+        self.session.keep_table(Table {
+            namespace,
+            name,
+            constraints,
+            generated,
+            in_sync_min: old.in_sync_min,
+            ..new
+        })?;
         self.copy_access(old, catalog)
     }
 

@@ -60,6 +60,8 @@ pub enum TableAction {
     SetType(NewType),
     /// SET or RESET of options that only views have.
     ViewOptions(Vec<OptionChange>),
+    /// SET or RESET of `min_in_sync_replicas`.
+    SetInSyncMin(u16),
     /// Statistics, storage or options of a column, which have no effect.
     TuneColumn {
         column: String,

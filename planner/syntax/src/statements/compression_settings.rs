@@ -10,6 +10,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use super::alter_table;
 use super::alter_table::{TableAction, TableChange};
 use super::hypertable::chunk_interval;
+use super::in_sync_min;
 use super::tuning::{self, tuning_action};
 use crate::ignored_clauses::note_ignored;
 use crate::name::Name;
@@ -76,8 +77,26 @@ pub(crate) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     cursor.expect_end()?;
 
+    if let Some(count) = new_in_sync_min(&definitions, resets)? {
+        let actions = vec![TableAction::SetInSyncMin(count)];
+        return Ok(Statement::AlterTable(TableChange { table, if_exists, actions, tag: "ALTER TABLE" }.into()));
+    }
     let options = compression_options(definitions, resets)?;
     Ok(Statement::AlterCompression(AlterCompression { table, if_exists, options }.into()))
+}
+
+/// The minimum of in-sync replicas after a SET or RESET; `None` if its options are others.
+fn new_in_sync_min(definitions: &[Definition], is_reset: bool) -> Result<Option<u16>, SqlError> {
+    let found = definitions.iter().find(|option| in_sync_min::is_named(option.namespace.as_deref(), &option.name));
+    let Some(Definition { name, value, .. }) = found else { return Ok(None) };
+    if definitions.len() > 1 {
+        return Err(SqlError::unsupported(format!("parameter \"{name}\" must be changed by a statement of its own")));
+    }
+    match (is_reset, value) {
+        (true, Some(_)) => Err(SqlError::new(SYNTAX_ERROR, "RESET must not include values for parameters")),
+        (true, None) => Ok(Some(1)),
+        (false, value) => in_sync_min::parse(value.as_deref().unwrap_or("true")).map(Some),
+    }
 }
 
 /// Reads an ALTER TABLE of which some actions only tune; `None` if none does. `cursor` stands before the actions, and

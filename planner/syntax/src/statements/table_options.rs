@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::catalog::{Dimension, Division, Table};
+use meridian_proto::catalog::{Dimension, Division, IN_SYNC_MIN_OPTION, Table};
 use meridian_proto::compression::OrderBy;
 use meridian_proto::sqlstate::UNDEFINED_COLUMN;
 use meridian_proto::time::US_PER_DAY;
@@ -16,6 +16,7 @@ use super::compression_settings::{
     Definition, boolean, column_list, compression_options, definitions, invalid, usual_name, value,
 };
 use super::hypertable::{chunk_interval, partition_count};
+use super::in_sync_min;
 use crate::ignored_clauses::ignore;
 use crate::name::Name;
 use crate::statement::{
@@ -41,7 +42,7 @@ const DUMPED: &str = "dumped";
 /// Values by their names without the namespace.
 pub type Options = BTreeMap<String, String>;
 
-/// Reads a WITH clause, if there is one. The result is empty for a plain table.
+/// Reads a WITH clause, if there is one. A plain table has at most its minimum of in-sync replicas.
 pub(crate) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
     let mut options = Options::new();
     if !cursor.eat_word("with") {
@@ -51,6 +52,12 @@ pub(crate) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
     let written = definitions(cursor)?;
     ignore(&[(written.iter().any(Definition::tunes_heap), "a storage parameter")]);
     for Definition { namespace, name, value } in written.into_iter().filter(|option| !option.tunes_heap()) {
+        if in_sync_min::is_named(namespace.as_deref(), &name) {
+            if options.insert(name, value.unwrap_or_else(|| "true".to_owned())).is_some() {
+                return Err(invalid(format!("parameter \"{IN_SYNC_MIN_OPTION}\" specified more than once")));
+            }
+            continue;
+        }
         // pg_dump quotes namespace and name as one identifier.
         if namespace.is_none() && name == "timescaledb.hypertable" {
             options.insert(DUMPED.to_owned(), String::new());
@@ -74,7 +81,7 @@ pub(crate) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
     }
     if !flag(&options, "hypertable")?.unwrap_or(false) {
         options.retain(|name, _| name != "hypertable" && name != DUMPED);
-        if !options.is_empty() {
+        if options.keys().any(|name| name != IN_SYNC_MIN_OPTION) {
             return Err(invalid("timescaledb options require the option timescaledb.hypertable"));
         }
     }
@@ -141,8 +148,14 @@ fn new_dimension(table: &Name, column: String, partitioning: Partitioning) -> St
     Statement::ChangeSpace(call.into())
 }
 
-/// The options of a hypertable as `name=value`; `None` for a plain table.
+/// The options of a table as `name=value`; `None` if it has none.
 pub fn shown(table: &Table) -> Option<Vec<String>> {
+    let mut options = shown_of_hypertable(table).unwrap_or_default();
+    options.extend((table.in_sync_min > 1).then(|| format!("{IN_SYNC_MIN_OPTION}={}", table.in_sync_min)));
+    (!options.is_empty()).then_some(options)
+}
+
+fn shown_of_hypertable(table: &Table) -> Option<Vec<String>> {
     let hypertable = table.hypertable()?;
     let time = table.schema.column(hypertable.time_column)?;
     let name = |id| table.schema.column(id).map(|column| quote_identifier(&column.name)).unwrap_or_default();

@@ -126,10 +126,16 @@ impl Cluster {
         self.wait_ready();
     }
 
+    /// `cluster status` with these flags, asked of any access node.
+    pub fn status(&self, flags: &[&str]) -> super::Output {
+        let addresses: Vec<String> = self.access.iter().map(Node::cluster_address).collect();
+        meridian(&[&["cluster", "status", "--cluster", &addresses.join(",")], flags].concat())
+    }
+
     /// Position among the access nodes of the meta group's leader.
     pub fn leader(&self) -> usize {
         let addresses: Vec<String> = self.access.iter().map(Node::cluster_address).collect();
-        let status = meridian(&["cluster", "status", "--json", "--cluster", &addresses.join(",")]).json();
+        let status = self.status(&["--json"]).json();
         let leader = status["leader_address"].as_str().expect("a leader");
         addresses.iter().position(|address| address == leader).expect("an access node of ours")
     }
