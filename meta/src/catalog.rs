@@ -17,6 +17,7 @@ mod eras;
 mod handovers;
 mod history;
 mod proposals;
+mod compatible_changes;
 mod time_marks;
 pub mod image;
 mod in_sync_min;

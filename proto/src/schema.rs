@@ -109,6 +109,14 @@ impl TableSchema {
         !self.columns.iter().all(fits)
     }
 
+    /// Whether each row of this schema is a row of a later one, with the missing values of its added columns.
+    #[must_use]
+    pub fn fits_into(&self, later: &Self) -> bool {
+        let has_value =
+            |column: &Column| !column.not_null || column.missing.is_some() || self.column(column.id).is_some();
+        !self.is_narrowed_by(later) && later.columns.iter().all(has_value)
+    }
+
     /// Position of the column with this id.
     #[must_use]
     pub fn position_of(&self, id: ColumnId) -> Option<usize> {

@@ -64,6 +64,9 @@ struct AlterationMessage {
     oid: u32,
     #[prost(uint64, tag = "2")]
     version: u64,
+    /// Absent if the last alteration was not compatible.
+    #[prost(uint64, optional, tag = "3")]
+    readable_since: Option<u64>,
 }
 
 /// Mark of the last start of a node.
@@ -154,7 +157,11 @@ impl Catalog {
             ..CatalogMessage::default()
         });
         let alterations = self.alterations.by_oid.iter().map(|(oid, version)| CatalogMessage {
-            alterations: vec![AlterationMessage { oid: *oid, version: version.0 }],
+            alterations: vec![AlterationMessage {
+                oid: *oid,
+                version: version.0,
+                readable_since: self.alterations.readable_since.get(oid).map(|since| since.0),
+            }],
             ..CatalogMessage::default()
         });
         let messages = std::iter::once(head).chain(producers).chain(catalog_objects);
@@ -257,6 +264,8 @@ impl CatalogDecoder {
             catalog.alterations.last = CatalogVersion(last);
             catalog.alterations.last_noted = CatalogVersion(message.last_noted);
         }
+        let readable = message.alterations.iter().filter_map(|of| Some((of.oid, CatalogVersion(of.readable_since?))));
+        catalog.alterations.readable_since.extend(readable);
         catalog.alterations.by_oid.extend(message.alterations.iter().map(|of| (of.oid, CatalogVersion(of.version))));
         catalog.changed.clear();
         Ok(())

@@ -9,11 +9,13 @@ use meridian_proto::catalog::{CatalogObjectKey, Chunk, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::job::Job;
 use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::time_mark::{MARK_SPACING_US, NoMark, RESTORE_POINT_PREFIX, TimeMark};
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CatalogVersion, ChunkId, GroupId, JobId, TableId, TimeUs};
 
+use super::compatible_changes::without_compatible_changes;
 use super::{Catalog, Outcome};
 
 /// Age up to which no mark is thinned out.
@@ -41,6 +43,8 @@ pub(super) struct LoggedMark {
 pub(super) struct Alterations {
     /// Versions by the OID of a table or an object outside of private schemas.
     pub by_oid: OrdMap<u32, CatalogVersion>,
+    /// Earlier versions from which on today's definition can read the past, where the last changes were compatible.
+    pub readable_since: OrdMap<u32, CatalogVersion>,
     pub last: CatalogVersion,
     /// Version of the last alteration or moved watermark.
     pub last_noted: CatalogVersion,
@@ -58,6 +62,8 @@ pub(super) struct Definitions {
 enum Alteration {
     /// The table or object with this OID has another definition, or fewer chunks.
     Of(u32),
+    /// Like `Of`, but earlier rows can be read with the new definition.
+    Compatible(u32),
     /// A real-time aggregate now takes other buckets from its stored rows.
     Watermark(u32),
     /// A database, a role, a privilege, a comment or a job has changed.
@@ -157,9 +163,14 @@ impl Catalog {
         self.time_marks.clone()
     }
 
-    /// OIDs of the tables and objects that are as they were at `version`, in order.
+    /// OIDs of the tables and objects that have changed at most compatibly since `version`, in order.
     pub(crate) fn unaltered_since(&self, version: CatalogVersion) -> Vec<u32> {
-        self.alterations.by_oid.iter().filter(|(_, altered)| **altered <= version).map(|(oid, _)| *oid).collect()
+        self.alterations.by_oid.keys().copied().filter(|oid| self.readable_since(*oid) <= version).collect()
+    }
+
+    fn readable_since(&self, oid: u32) -> CatalogVersion {
+        let Alterations { readable_since, by_oid, .. } = &self.alterations;
+        readable_since.get(&oid).or(by_oid.get(&oid)).copied().unwrap_or(CatalogVersion(0))
     }
 
     pub(super) fn note_marks(&mut self, marks: &[TimeMark], follows_gap: bool) -> Outcome {
@@ -187,7 +198,13 @@ impl Catalog {
     pub(super) fn note_alterations(&mut self, before: &Definitions) {
         let alterations: Vec<_> = self.changed.iter().filter_map(|key| self.alteration(before, key)).collect();
         for alteration in alterations {
-            if let Alteration::Of(oid) | Alteration::Watermark(oid) = alteration {
+            if let Alteration::Of(oid) | Alteration::Compatible(oid) | Alteration::Watermark(oid) = alteration {
+                if matches!(alteration, Alteration::Compatible(_)) && self.cluster_version() >= ClusterVersion::SECOND {
+                    let since = self.readable_since(oid);
+                    self.alterations.readable_since.insert(oid, since);
+                } else {
+                    self.alterations.readable_since.remove(&oid);
+                }
                 match is_lasting(&self.tables, &self.objects, oid) {
                     Some(true) => self.alterations.by_oid.insert(oid, self.version),
                     _ => self.alterations.by_oid.remove(&oid),
@@ -205,7 +222,8 @@ impl Catalog {
         let oids = self.tables.keys().map(|table| table.0).chain(self.objects.keys().copied());
         let lasting = oids.filter(|oid| is_lasting(&self.tables, &self.objects, *oid) == Some(true));
         let by_oid = lasting.map(|oid| (oid, self.version)).collect();
-        self.alterations = Alterations { by_oid, last: self.version, last_noted: self.version };
+        self.alterations =
+            Alterations { by_oid, readable_since: OrdMap::new(), last: self.version, last_noted: self.version };
     }
 
     fn alteration(&self, before: &Definitions, key: &CatalogObjectKey) -> Option<Alteration> {
@@ -213,10 +231,12 @@ impl Catalog {
             |oid| [is_lasting(&before.tables, &before.objects, oid), is_lasting(&self.tables, &self.objects, oid)];
         let counts = |oid| states(oid).contains(&Some(true));
         match key {
-            CatalogObjectKey::Table(id) => {
-                let is_same = before.tables.get(id).zip(self.tables.get(id)).is_some_and(is_same_table);
-                (!is_same && counts(id.0)).then_some(Alteration::Of(id.0))
-            }
+            CatalogObjectKey::Table(id) => match before.tables.get(id).zip(self.tables.get(id)) {
+                _ if !counts(id.0) => None,
+                Some(both) if is_same_table(both) => None,
+                Some((was, now)) if is_compatible(was, now) => Some(Alteration::Compatible(id.0)),
+                _ => Some(Alteration::Of(id.0)),
+            },
             CatalogObjectKey::Chunk(id) => {
                 let table = before.chunks.get(id).filter(|_| !self.chunks.contains_key(id))?.table;
                 counts(table.0).then_some(Alteration::Of(table.0))
@@ -225,6 +245,8 @@ impl Catalog {
                 Some((was, now)) if definition_of(was) == definition_of(now) => {
                     (watermark_of(was) != watermark_of(now)).then_some(Alteration::Watermark(*oid))
                 }
+                // Only a column that is added later can have a new type.
+                None if self.objects.get(oid).is_some_and(|new| is_type(new)) => Some(Alteration::Compatible(*oid)),
                 _ => Some(Alteration::Of(*oid)),
             },
             // The database, `public` and constraints have OIDs too, but are neither tables nor objects.
@@ -260,6 +282,14 @@ fn is_same_table((was, now): (&Arc<Table>, &Arc<Table>)) -> bool {
     was.map_groups(|_| GroupId(0));
     now.map_groups(|_| GroupId(0));
     now == was
+}
+
+fn is_compatible(was: &Arc<Table>, now: &Table) -> bool {
+    without_compatible_changes(was, now).is_some_and(|rest| is_same_table((was, &Arc::new(rest))))
+}
+
+fn is_type(object: &Object) -> bool {
+    matches!(object.kind, ObjectKind::Enum(_) | ObjectKind::Composite(_))
 }
 
 /// Compares without the runs. A failed run may also unschedule the job.

@@ -31,6 +31,8 @@ pub struct KeyedExec {
     /// The rows of the scan, if it has run already.
     scanned: Option<Vec<RecordBatch>>,
     predicate: Expression,
+    /// The filter's limit. A snapshot from before the key was created may have several rows.
+    rows_max: usize,
     /// The projections above the filter, the lowest first.
     projections: Vec<(Vec<Expression>, SchemaRef)>,
     properties: Arc<PlanProperties>,
@@ -58,6 +60,7 @@ impl KeyedExec {
             scan,
             scanned: None,
             predicate,
+            rows_max: filter.fetch().unwrap_or(usize::MAX),
             projections: projections.collect(),
             properties: Arc::clone(filter.properties()),
         }
@@ -139,6 +142,12 @@ impl ExecutionPlan for KeyedExec {
             None => self.scan.execute(partition, context)?.boxed(),
         };
         let rows = scanned.try_filter_map(move |rows| future::ready(keyed.finish(&rows)));
+        let mut left = self.rows_max;
+        let rows = rows.map_ok(move |rows: RecordBatch| {
+            let rows = if rows.num_rows() > left { rows.slice(0, left) } else { rows };
+            left -= rows.num_rows();
+            rows
+        });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows.boxed())))
     }
 }

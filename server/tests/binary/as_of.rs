@@ -217,6 +217,52 @@ async fn only_an_owner_reads_the_past_by_whichever_way() {
 }
 
 #[tokio::test]
+async fn compatible_and_rolled_back_changes_keep_the_past() {
+    let mut node = Node::start_with(&["--set", "data.flush_after=100ms"]);
+    let sql = node.connect().await;
+    sql.run(TABLE).await;
+    sql.run("CREATE TABLE p (k int NOT NULL, v int); INSERT INTO p VALUES (1, 1), (1, 2), (2, NULL)").await;
+    let time = moment(&sql).await;
+    sql.run("UPDATE m SET v = v * 10; DELETE FROM p WHERE v IS DISTINCT FROM 1").await;
+    let both = format!("{STATE}; SELECT count(*), sum(v) FROM p");
+    for change in [
+        "CREATE INDEX by_value ON m (v); CREATE UNIQUE INDEX ON p (k)",
+        "BEGIN; ALTER TABLE m ADD y int; UPDATE m SET y = 1; ROLLBACK",
+        "BEGIN; ALTER TABLE m ADD y serial; ALTER TABLE m ALTER v TYPE bigint; ROLLBACK",
+        "BEGIN; ALTER TABLE p DROP k; ALTER TABLE p ALTER v SET NOT NULL; ROLLBACK",
+        "ALTER TABLE m ADD a int",
+        "ALTER TABLE m ADD b int NOT NULL DEFAULT 7",
+        "CREATE TYPE mood AS ENUM ('sad'); ALTER TABLE p ADD mood mood",
+        "ALTER TABLE p ADD CHECK (v = 1); ALTER TABLE p ALTER v SET DEFAULT 1; DROP INDEX by_value",
+    ] {
+        sql.run(change).await;
+        assert_eq!(sql.rows(&both).await, ["4|100", "1|1"], "{change}");
+        assert_eq!(as_of(&sql, &time, &both).await, "4|10; 3|3", "{change}");
+    }
+    assert_eq!(as_of(&sql, &time, "SELECT v, a, b FROM m WHERE v = 2").await, "2|-|7");
+    // A repeated query gets a generic plan, which reads by the key that the past violates.
+    for _ in 0..8 {
+        let by_key = "SELECT k FROM p WHERE k = 1; SELECT -k FROM p WHERE k = 1 LIMIT 1";
+        assert_eq!(as_of(&sql, &time, by_key).await, "1; 1; -1");
+    }
+    sql.run("ALTER TABLE p ADD PRIMARY KEY (k)").await;
+    assert_eq!(as_of(&sql, &time, "TABLE p").await, "72000");
+
+    // These tombstones name rows by the added column, so its removal must purge them.
+    sql.run("UPDATE m SET a = 5").await;
+    sql.run("DELETE FROM m WHERE v = 10").await;
+    sql.run("ALTER TABLE m DROP a").await;
+    assert_eq!(sql.one(STATE).await, "3|90");
+    // A flush within the transaction stores its column, and the restart replays the column's removal.
+    sql.run("DELETE FROM m WHERE v = 20").await;
+    sql.run("BEGIN; ALTER TABLE m ADD z int; UPDATE m SET z = 1; SELECT pg_sleep(1.5); ROLLBACK").await;
+    sql.run("UPDATE m SET v = v + 1").await;
+    node.kill();
+    node.run();
+    assert_eq!(node.connect().await.one(STATE).await, "2|72");
+}
+
+#[tokio::test]
 async fn whatever_was_redefined_since_is_refused_and_the_rest_is_right() {
     let node = Node::start();
     let (sql, other) = (node.connect().await, node.connect().await);
@@ -243,7 +289,7 @@ async fn whatever_was_redefined_since_is_refused_and_the_rest_is_right() {
         "CALL refresh_continuous_aggregate('live', NULL, NULL)",
         "CALL refresh_continuous_aggregate('stored', NULL, NULL)",
         "ALTER TYPE mood ADD VALUE 'calm' BEFORE 'glad'",
-        "ALTER TABLE altered ADD b int DEFAULT 1",
+        "ALTER TABLE altered ALTER a TYPE text",
         "TRUNCATE emptied",
         "BEGIN; ALTER TABLE kept ADD c int; ROLLBACK",
         "GRANT SELECT ON kept TO PUBLIC",

@@ -76,6 +76,7 @@ impl<D: Disk> ChunkState<D> {
         if spec.schema.version == self.schema.version {
             return Ok(());
         }
+        self.note_tombstone_schema();
         self.memtable.convert(&self.schema, &spec.schema)?;
         if let Some(frozen) = &mut self.frozen {
             frozen.convert(&self.schema, &spec.schema)?;

@@ -75,6 +75,9 @@ pub struct ChunkState<D: Disk> {
     /// Schema as of the acknowledged records; rows in memory have it.
     pub schema: Arc<TableSchema>,
     pub arrow: SchemaRef,
+    /// An earlier schema that fits the rows of all tombstones up to this LSN. It is not stored, since it only spares
+    /// a purge.
+    pub tombstone_schema: Option<(Lsn, Arc<TableSchema>)>,
     pub memtable: Memtable,
     pub frozen: Option<Frozen>,
     pub segments: Vec<Rc<LiveSegment<D::File>>>,
@@ -205,6 +208,7 @@ impl<D: Disk> ChunkState<D> {
             sort: spec.sort.clone(),
             schema: Arc::new(spec.schema.clone()),
             arrow: spec.schema.arrow(),
+            tombstone_schema: None,
             memtable: Memtable::default(),
             frozen: None,
             segments: Vec::new(),

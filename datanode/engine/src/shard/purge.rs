@@ -3,6 +3,7 @@
 //! deletions name rows by the values of all columns.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_proto::schema::TableSchema;
@@ -14,7 +15,7 @@ use super::live_segment::LiveSegment;
 use super::rewrite::{CompressionChange, Rewrite, RowEdit};
 use super::{Inner, Shard};
 use crate::deletion::Deletion;
-use crate::deletion_list::Listed;
+use crate::deletion_list::{Listed, Span};
 use crate::disk::Disk;
 use crate::error::EngineError;
 
@@ -137,9 +138,24 @@ impl<D: Disk> Inner<D> {
 impl<D: Disk> ChunkState<D> {
     /// Whether the chunk can take this schema now. Deletions name rows by the values of all columns, so they must be
     /// purged before a column is dropped. Deleted rows may have NULLs, so they must be purged before a column refuses
-    /// NULL.
+    /// NULL. Neither holds for a change that only takes back what came after the last deletion, as a ROLLBACK does.
     pub fn is_prepared_for(&self, schema: &TableSchema) -> bool {
-        !self.replica.state().deletions.has_committed() || !self.schema.is_narrowed_by(schema)
+        !self.replica.state().deletions.has_committed()
+            || !self.schema.is_narrowed_by(schema)
+            || self.schema_of_tombstones().is_some_and(|earlier| earlier.fits_into(schema))
+    }
+
+    /// Remembers the schema that is about to be replaced, unless an earlier one still fits all committed tombstones.
+    pub fn note_tombstone_schema(&mut self) {
+        if !self.schema_of_tombstones().is_some_and(|earlier| earlier.fits_into(&self.schema)) {
+            self.tombstone_schema = Some((self.replica.state().deletions.newest(), Arc::clone(&self.schema)));
+        }
+    }
+
+    fn schema_of_tombstones(&self) -> Option<&TableSchema> {
+        let ((after, schema), deletions) = (self.tombstone_schema.as_ref()?, &self.replica.state().deletions);
+        let later = Span { after: *after, upto: deletions.newest().max(*after) };
+        (!deletions.has_any(later, |deletion| deletion.commit().is_some())).then_some(schema.as_ref())
     }
 
     /// Whether the purge is left to a round, since the chunk has objects and no write after `limit`.
