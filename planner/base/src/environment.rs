@@ -10,6 +10,7 @@ use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION}
 use crate::advisory::AdvisoryLocks;
 use crate::error::SqlError;
 use crate::evaluation::SharedEvaluation;
+use crate::notifications::SessionNotifications;
 use crate::outcome::{Notice, Notices};
 use crate::sequences::Sequences;
 use crate::settings::Settings;
@@ -20,6 +21,8 @@ pub struct Environment {
     pub settings: Arc<Mutex<Settings>>,
     /// Notices for the client.
     pub notices: Notices,
+    /// `None` for statements that are planned without a cluster.
+    pub notifications: Option<Arc<SessionNotifications>>,
     /// Whether the transaction is read-only.
     pub read_only: bool,
     /// The role that the statement runs as.

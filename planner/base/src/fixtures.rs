@@ -27,6 +27,7 @@ pub fn environment(zone: &str) -> Arc<Environment> {
         format: Arc::new(settings.format(Some(now_us))),
         settings: Arc::new(Mutex::new(settings)),
         notices: Notices::default(),
+        notifications: None,
         read_only: false,
         user: "meridian".to_owned(),
         session_user: "meridian".to_owned(),

@@ -19,6 +19,7 @@ pub mod activity;
 pub mod advisory;
 pub mod waits;
 pub mod table_locks;
+pub mod notifications;
 pub mod password;
 pub mod schedule;
 pub mod sequences;

@@ -67,6 +67,14 @@ impl Peers {
         Ok(answer(node, self.client(node).list_table_locks(request)).await?.locks)
     }
 
+    pub(crate) async fn notifications(
+        &self,
+        node: &Node,
+        request: wire::ReadNotificationsRequest,
+    ) -> Result<wire::ReadNotificationsResponse, Refusal> {
+        answer(node, self.client(node).read_notifications(request)).await
+    }
+
     /// The requests for tables on all access nodes that live.
     pub async fn all_table_locks(&self) -> Result<Vec<wire::ListedTableLock>, Refusal> {
         let ask =

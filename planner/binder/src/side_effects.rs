@@ -17,6 +17,7 @@ pub enum StateAccess {
     ReadSetting,
     Sleep,
     ReadClock,
+    Notify,
     /// A volatile routine.
     Anything,
     /// Another built-in function with effects, such as an advisory lock.
@@ -43,6 +44,7 @@ impl StateAccess {
                 "currval" | "lastval" => Self::ReadSequence,
                 "set_config" => Self::SetSetting,
                 "current_setting" => Self::ReadSetting,
+                "pg_notify" => Self::Notify,
                 "pg_sleep" => Self::Sleep,
                 "clock_timestamp" => Self::ReadClock,
                 _ if call.function.volatility == Volatility::Effects => Self::Other,
@@ -96,6 +98,7 @@ impl StateAccess {
             (Self::Advance(Some(one)), Self::Advance(Some(other))) => one == other,
             (Self::Advance(_) | Self::SetSequence, Self::Advance(_) | Self::ReadSequence) => true,
             (Self::SetSetting, Self::ReadSetting) | (Self::Sleep, Self::ReadClock) => true,
+            (Self::Notify, Self::Notify) => true,
             (Self::Anything, other) => !matches!(other, Self::Sleep | Self::Other),
             _ => false,
         }

@@ -33,6 +33,7 @@ mod statistics;
 mod counters;
 mod statements;
 mod signals;
+mod notifications;
 
 mod objects;
 

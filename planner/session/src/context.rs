@@ -18,6 +18,7 @@ use meridian_hyperfunctions::string_budget::set_bytes_max;
 use meridian_planner_base::activity::Activity;
 use meridian_planner_base::advisory::AdvisoryLocks;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::notifications::NotificationBroker;
 use meridian_planner_base::peers::Peers;
 use meridian_planner_base::role_memory::RolePool;
 use meridian_planner_base::sequences::Sequences;
@@ -83,6 +84,7 @@ pub struct GatewayContext {
     pub(crate) statistics: Arc<StatisticsCache>,
     pub locks: Arc<AdvisoryLocks>,
     pub table_locks: Arc<TableLocks>,
+    pub notifications: Arc<NotificationBroker>,
     pub(crate) sequences: Arc<Sequences>,
     pub activity: Arc<Activity>,
     queries: Arc<AtomicU64>,
@@ -147,6 +149,7 @@ impl GatewayContext {
             statistics: Arc::default(),
             locks: Arc::new(AdvisoryLocks::new(peers.clone())),
             table_locks: Arc::new(TableLocks::new(peers.clone())),
+            notifications: Arc::new(NotificationBroker::new(peers.clone(), memory_bytes)),
             sequences,
             activity: Arc::new(Activity::new(peers, clock_us())),
             queries: Arc::new(AtomicU64::new(1)),

@@ -120,6 +120,8 @@ impl Session {
                 self.check_past_setting(name.as_deref().unwrap_or_default())?;
                 self.reset(name.as_deref())
             }
+            Statement::Listen(change) => Box::pin(self.listen(change)).await,
+            Statement::Notify { channel, payload } => self.notify(channel, payload),
             Statement::DiscardAll => self.discard_all(),
             Statement::Prepare { name, types, statement, body } => {
                 let mut known: Vec<_> = types.iter().cloned().map(Some).collect();
@@ -190,6 +192,7 @@ impl Session {
         self.cursors.close(None)?;
         self.settings().reset_all();
         self.gateway.locks.unlock_all(self.pid);
+        self.notifications.unlisten_all();
         Ok(Outcome::Done { tag: "DISCARD ALL".to_owned() })
     }
 

@@ -70,6 +70,7 @@ impl Session {
         Arc::new(Environment {
             settings: Arc::clone(&self.settings),
             notices: Arc::clone(&self.notices),
+            notifications: Some(Arc::clone(&self.notifications)),
             read_only: self.is_read_only(),
             user: self.role_name(),
             session_user: self.settings().text("session_authorization").to_owned(),

@@ -16,6 +16,7 @@ use meridian_pgtypes::{Encoding, Format};
 use meridian_planner_base::activity::{Kept, KeptKind, Link, Present};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::SharedEvaluation;
+use meridian_planner_base::notifications::SessionNotifications;
 use meridian_planner_base::outcome::{Notice, Notices, Outcome, OutputColumn};
 use meridian_planner_base::panics::caught;
 use meridian_planner_base::role_memory::limit_kib;
@@ -82,6 +83,7 @@ pub struct Session {
     pub(crate) settings: Arc<Mutex<Settings>>,
     pub(crate) prepared: HashMap<String, (Prepared, Option<Arc<Kept>>)>,
     pub(crate) notices: Notices,
+    pub(crate) notifications: Arc<SessionNotifications>,
     pub(crate) transaction: Option<OpenTransaction>,
     pub(crate) copy: Option<CopyState>,
     /// Tables that the statement has used; in REPEATABLE READ those of the whole transaction.
@@ -135,8 +137,10 @@ impl Session {
         settings: Arc<Mutex<Settings>>,
     ) -> Self {
         let cursors = Cursors::default();
+        let (broker, pool) = (Arc::clone(&gateway.notifications), Arc::clone(&gateway.runtime.memory_pool));
         Self {
             code: Code::new(&gateway, &cursors),
+            notifications: Arc::new(SessionNotifications::new(broker, pool, gateway.cluster.meta.database())),
             gateway,
             _shared: None,
             user,
@@ -399,6 +403,7 @@ impl Session {
             self.log_duration();
             self.copy = None;
             self.rollback().await;
+            self.notifications.unlisten_all();
             self.gateway.locks.end(self.pid, false);
             self.gateway.table_locks.end(self.pid);
             self.gateway.sequences.end_session(self.pid);
@@ -411,6 +416,10 @@ impl Session {
         self.settings().end_autocommit(true);
         self.log_duration();
         self.cursors.end_request(self.transaction.is_some());
+        // A function may have notified while the rows of its query were sent.
+        if self.transaction.is_none() {
+            self.notifications.finish(None);
+        }
         let open = self.transaction.as_ref().filter(|open| open.is_block());
         if let Some(present) = &self.present {
             present.rest(

@@ -9,6 +9,7 @@ mod shared_snapshots;
 mod dropped_chunks;
 mod empty_tables;
 mod table_locks;
+mod notifications;
 pub(crate) mod temporary;
 mod abandoned;
 mod attempts;
@@ -86,7 +87,10 @@ impl Session {
                     open.discard(&self.gateway).await;
                 }
                 Some(_) => self.rollback().await,
-                None => self.settings().end_autocommit(false),
+                None => {
+                    self.notifications.abort(false);
+                    self.settings().end_autocommit(false);
+                }
             }
             self.unlock_after_error().await;
         })
@@ -230,11 +234,13 @@ impl Session {
 
     pub(crate) async fn commit(&mut self) -> Result<(), SqlError> {
         if let Err(error) = self.before_commit().await {
+            self.notifications.finish(Some(&error));
             self.rollback().await;
             return Err(error);
         }
         let Some(open) = self.transaction.take() else { return Ok(()) };
         let committed = self.commit_open(open).await;
+        self.notifications.finish(committed.as_ref().err());
         self.gateway.table_locks.end(self.pid);
         self.note_snapshot();
         self.cursors.end(committed.is_ok());
@@ -249,11 +255,13 @@ impl Session {
         open.settle();
         let has_ddl = !open.ddl.is_empty() || open.workspace.is_some() || !open.overlay.dropped_chunks.is_empty();
         if !has_ddl && open.deferral.is_empty() && !self.acts_on_commit() {
+            self.notifications.prepare(meta_deadline()).await?;
             return self.dml().end_run(true).await;
         }
         self.dml().end_run(false).await?;
         Box::pin(self.dml().check_deferred(true, &CancellationToken::new())).await?;
         Box::pin(self.act_on_commit()).await?;
+        self.notifications.prepare(meta_deadline()).await?;
         Box::pin(self.check_still_empty()).await?;
         self.open_mut()?.drop_chunks_at_commit()?;
         Box::pin(self.prepare_workspace()).await
@@ -289,6 +297,7 @@ impl Session {
     }
 
     pub(crate) async fn rollback(&mut self) {
+        self.notifications.abort(self.transaction.is_some());
         self.cursors.end(false);
         let Some(mut open) = self.transaction.take() else { return };
         open.discard(&self.gateway).await;

@@ -24,6 +24,7 @@ mod port;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_planner_base::notifications::NotificationBroker;
 use meridian_planner_base::usage::Usage;
 use meridian_planner_catalog::long_names::has_name;
 use meridian_planner_session::context::GatewayContext;
@@ -77,6 +78,7 @@ pub struct Gateway {
     counters: Arc<Counters>,
     plans: Arc<PlanCache>,
     usage: Arc<Usage>,
+    notifications: Arc<NotificationBroker>,
     closing: CancellationToken,
     accepting: Option<JoinHandle<()>>,
     jobs: Option<JoinHandle<()>>,
@@ -105,6 +107,8 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     // Transactions that go on after the door has closed may hold advisory locks.
     let ended = CancellationToken::new();
     tokio::spawn(ended.clone().run_until_cancelled_owned(async move { locks.keep_lease(&activity).await }));
+    let (notifications, broker) = (Arc::clone(&context.notifications), Arc::clone(&context.notifications));
+    tokio::spawn(ended.clone().run_until_cancelled_owned(async move { broker.run().await }));
     let (counted, stopped) = (Arc::clone(&counters), closing.clone());
     tokio::spawn(closing.clone().run_until_cancelled_owned(workspaces::end_abandoned(Arc::clone(&context))));
     tokio::spawn(closing.clone().run_until_cancelled_owned(recording::keep_history(Arc::clone(&context))));
@@ -116,6 +120,7 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
         counters,
         plans,
         usage,
+        notifications,
         closing,
         accepting: Some(accepting),
         jobs: Some(jobs),
@@ -149,6 +154,7 @@ impl Gateway {
                 tracing::error!(error = %error, "the gateway did not stop cleanly");
             }
         }
+        self.notifications.close().await;
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_planner_base::activity::Activity;
 use meridian_planner_base::advisory::AdvisoryLocks;
+use meridian_planner_base::notifications::NotificationBroker;
 use meridian_planner_base::table_locks::TableLocks;
 use meridian_planner_session::context::GatewayContext;
 use meridian_proto::wire;
@@ -16,6 +17,7 @@ pub struct SessionsService {
     activity: Arc<Activity>,
     locks: Arc<AdvisoryLocks>,
     table_locks: Arc<TableLocks>,
+    notifications: Arc<NotificationBroker>,
 }
 
 #[must_use]
@@ -24,6 +26,7 @@ pub fn service(context: &GatewayContext) -> SessionsServer<SessionsService> {
         activity: Arc::clone(&context.activity),
         locks: Arc::clone(&context.locks),
         table_locks: Arc::clone(&context.table_locks),
+        notifications: Arc::clone(&context.notifications),
     })
 }
 
@@ -55,5 +58,13 @@ impl Sessions for SessionsService {
         let listed = self.table_locks.list(request.get_ref()).await;
         let locks = listed.map_err(|refusal| Status::unavailable(refusal.to_string()))?;
         Ok(Response::new(wire::ListTableLocksResponse { locks }))
+    }
+
+    async fn read_notifications(
+        &self,
+        request: Request<wire::ReadNotificationsRequest>,
+    ) -> Answered<wire::ReadNotificationsResponse> {
+        let read = self.notifications.serve(request.get_ref()).await;
+        read.map(Response::new).map_err(|refusal| Status::unavailable(refusal.to_string()))
     }
 }

@@ -30,11 +30,12 @@ use crate::statements::continuous::{is_about_aggregate, materialized_view};
 use crate::statements::copy::parse_copy;
 use crate::statements::cursors::{close, declare, fetch};
 use crate::statements::definitions::{alter_object, changes_owner, comment_on, create_type};
-use crate::statements::discard::{discard, unlisten};
+use crate::statements::discard::discard;
 use crate::statements::domains::create_domain;
 use crate::statements::explain::ExplainOptions;
 use crate::statements::extensions::{create_extension, drop_extensions};
 use crate::statements::lock_table::lock;
+use crate::statements::notifications::{listen, notify, unlisten};
 use crate::statements::prepare::PreparedBody;
 use crate::statements::repeated::{ShapeLookup, read_directly, with_shape};
 use crate::statements::savepoints::{release, rollback_to, savepoint};
@@ -163,6 +164,8 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "fetch" | "move" => fetch(cursor, word == "move"),
         "close" => close(cursor),
         "lock" => lock(cursor),
+        "listen" => listen(cursor),
+        "notify" => notify(cursor),
         "unlisten" => unlisten(cursor),
         "begin" | "start" | "commit" | "end" | "rollback" | "abort" => transaction(cursor, &word),
         "set" | "reset" | "show" | "discard" => parameter(cursor, &word),
@@ -215,7 +218,6 @@ fn refuse(cursor: &Cursor, word: &str) -> SqlError {
     };
     match word {
         "drop" | "alter" | "refresh" | "security" => unsupported(format!("{} {second}", word.to_ascii_uppercase())),
-        "listen" | "notify" => unsupported(word.to_ascii_uppercase()).with_hint("Poll a table instead."),
         "load" | "import" => unsupported(word.to_ascii_uppercase()),
         _ => cursor.error(),
     }

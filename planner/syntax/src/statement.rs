@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::notifications::ListenChange;
 use meridian_proto::constraint::Generated;
 use meridian_proto::object::{Sequence, ViewOptions};
 use meridian_proto::schema::Column;
@@ -137,6 +138,12 @@ pub enum Statement {
     },
     DiscardAll,
     DiscardTemporary,
+    /// LISTEN, UNLISTEN.
+    Listen(ListenChange),
+    Notify {
+        channel: String,
+        payload: String,
+    },
     /// A statement that is answered with its tag and has no effect: what it would end or change does not exist here.
     Nothing {
         tag: &'static str,

@@ -26,6 +26,7 @@ pub mod insert_values;
 pub mod insert;
 pub(crate) mod savepoints;
 pub(crate) mod discard;
+pub(crate) mod notifications;
 pub(crate) mod extensions;
 pub(crate) mod lock_table;
 pub(crate) mod vacuum;

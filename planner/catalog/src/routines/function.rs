@@ -108,7 +108,7 @@ impl StatementCatalog {
         !routines.is_empty() && planning.bind_call(call, &routines).is_ok()
     }
 
-    fn host(&self) -> Result<&Arc<dyn Host>, SqlError> {
+    pub(crate) fn host(&self) -> Result<&Arc<dyn Host>, SqlError> {
         self.overlay
             .host
             .as_ref()

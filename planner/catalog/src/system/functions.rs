@@ -25,13 +25,15 @@ use super::relations::schemas as all_schemas;
 use super::types::{type_name, type_row};
 use super::values::Value;
 use super::views::{updatable_columns, view_query};
-use super::{code, comments, constraints, enums, roles, sequences, signals, statements};
+use super::{code, comments, constraints, enums, notifications, roles, sequences, signals, statements};
 use crate::actor::role_name;
 use crate::statement_catalog::StatementCatalog;
 
 /// The catalog function of that name for a statement; `None` for other names.
 pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
-    if let Some(function) = signals::find(name, catalog, environment).or_else(|| statements::find(name, catalog)) {
+    let of_session =
+        signals::find(name, catalog, environment).or_else(|| notifications::find(name, catalog, environment));
+    if let Some(function) = of_session.or_else(|| statements::find(name, catalog)) {
         return Some(function);
     }
     let function = FUNCTIONS.iter().chain(PRIVILEGES).find(|function| function.name == name)?;
@@ -195,6 +197,10 @@ static FUNCTIONS: &[Function] = &[
     strict("pg_reload_conf", &[], 0, GivesFlag, |context, _| {
         let denied = || SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied for function pg_reload_conf");
         context.objects.catalog.actor.is_superuser.then_some(true.into()).ok_or_else(denied)
+    }),
+    strict("_listening_channels", &[], 0, Texts, |context, _| {
+        let Environment { notifications, pid, .. } = &*context.environment;
+        Ok(Value::Texts(notifications.iter().flat_map(|session| session.channels(*pid)).collect()))
     }),
     strict("pg_export_snapshot", &[], 0, GivesText, export_snapshot),
     strict("pg_describe_object", &[Number, Number, Number], 3, GivesText, describe_object),

@@ -208,7 +208,9 @@ impl StatementExecutor for RoutineExecutor<'_> {
                 }
                 EnteredBlock::Subtransaction { mark, settings, cursor_mark } if end == BlockEnd::Caught => {
                     self.session.cursors.end_since(cursor_mark);
-                    if !self.session.is_reader() {
+                    if self.session.is_reader() {
+                        self.session.notifications.roll_back_to(mark.number);
+                    } else {
                         self.session.go_back(*mark).await?;
                     }
                     self.session.settings().go_back_to(*settings);

@@ -85,6 +85,7 @@ impl Host for SessionHost {
                     let mut reader = self.reader(caller, catalog, environment);
                     let results = RoutineExecutor::new(&mut reader).call_all(calls, false).await?;
                     reader.cursors.pass_outward();
+                    environment.notifications.iter().try_for_each(|outer| outer.absorb(&reader.notifications))?;
                     Ok(results)
                 }
             }
@@ -203,6 +204,7 @@ impl Session {
         other.transaction = self.transaction.as_ref().map(OpenTransaction::stand_in);
         std::mem::swap(&mut self.transaction, &mut other.transaction);
         (other.temporary, other.named) = (self.temporary.clone(), self.named.clone());
+        other.notifications = Arc::clone(&self.notifications);
         other.code.cache = std::mem::take(&mut self.code.cache);
         other
     }

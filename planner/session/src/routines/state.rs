@@ -229,6 +229,10 @@ impl Session {
     pub(crate) async fn end_statement<T>(&mut self, result: Result<T, SqlError>) -> Result<T, SqlError> {
         if self.transaction.is_none() {
             self.gateway.table_locks.end(self.pid);
+            // The rows of a query are still to come, and may fail.
+            if result.is_err() || self.code.running.may_fire {
+                self.notifications.finish(result.as_ref().err());
+            }
         }
         if !self.code.running.has_run_code {
             return result;

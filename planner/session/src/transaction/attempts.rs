@@ -109,6 +109,8 @@ impl Session {
             | Statement::AlterObject(_)
             | Statement::DropObjects(_)
             | Statement::Comment { .. }
+            | Statement::Listen(_)
+            | Statement::Notify { .. }
             | Statement::DiscardTemporary => RetryPolicy::InTransaction,
             Statement::Role(role) if matches!(**role, RoleStatement::DropOwned { .. }) => RetryPolicy::InTransaction,
             Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => RetryPolicy::InTransaction,

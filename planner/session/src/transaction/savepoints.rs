@@ -32,8 +32,8 @@ pub(crate) struct Mark {
     had_writes: bool,
     /// Number of the next statement.
     command: u32,
-    /// Number below those of all later table locks.
-    table_locks: u64,
+    /// Number below those of all later table locks and notifications.
+    pub(crate) number: u64,
 }
 
 fn outside(what: &str) -> SqlError {
@@ -82,6 +82,7 @@ impl Session {
         if mark.had_writes && open.writes.is_none() {
             return Err(Refusal::Aborted("a statement was interrupted while it checked keys".to_owned()).into());
         }
+        self.notifications.roll_back_to(mark.number);
         open.inserts_mut().run = None;
         open.deferred.take();
         end_pending(&self.gateway, &mut open.ddl.split_off(mark.ddl_count));
@@ -96,12 +97,12 @@ impl Session {
         }
         open.hide_chunks_again();
         Box::pin(self.restore_stored_columns()).await?;
-        self.unlock_tables_since(mark.table_locks).await
+        self.unlock_tables_since(mark.number).await
     }
 
     /// Releases the table locks since a failed transaction's last savepoint. Without one, all its locks end.
     pub(crate) async fn unlock_after_error(&mut self) {
-        match self.transaction.as_ref().and_then(|open| open.savepoints.last()).map(|last| last.mark.table_locks) {
+        match self.transaction.as_ref().and_then(|open| open.savepoints.last()).map(|last| last.mark.number) {
             // ROLLBACK TO tries again.
             Some(mark) => drop(self.unlock_tables_since(mark).await),
             None => {
@@ -122,7 +123,7 @@ impl OpenTransaction {
             replaced_count: self.replaced().map_or(0, Replaced::batch_count),
             had_writes: self.writes.is_some(),
             command: self.command,
-            table_locks: next_number(),
+            number: next_number(),
         }
     }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::notifications::SessionNotifications;
 use meridian_planner_base::statement_text::KeptText;
 use meridian_planner_base::usage::Recorder;
 use meridian_planner_session::{Session, TransactionStatus};
 use meridian_planner_syntax::positions::locate;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::budget::Held;
 use super::cancel::{Registered, Running};
@@ -23,7 +24,7 @@ use super::keepalive::Keepalive;
 use super::portal::{Portal, Saved};
 use super::startup::{Admitted, admit};
 use super::wire::Wire;
-use super::{Door, backend, idle};
+use super::{Door, backend, idle, notifications};
 use crate::gateway::recording;
 
 /// Time for a terminated session to end by itself. It cannot while its client does not read.
@@ -54,6 +55,9 @@ pub struct Connection<'a> {
     idle: Option<IdleLimit>,
     /// Keepalive settings of the socket; `None` if it has none.
     keepalive: Option<Keepalive>,
+    notifications: Arc<SessionNotifications>,
+    /// Whether no statement has begun since a ReadyForQuery outside of a transaction.
+    takes_notifications: bool,
 }
 
 /// Serves a client until the connection ends. The error contains the last message for the client, if any.
@@ -70,6 +74,8 @@ pub async fn serve(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Resul
     recorder.note_login();
     let mut connection = Connection {
         recorder,
+        notifications: session.receive_notifications(),
+        takes_notifications: false,
         door,
         wire,
         session,
@@ -126,7 +132,11 @@ impl Connection<'_> {
                 // Requests that have already arrived are answered first, even during a shutdown.
                 biased;
                 () = self.registered.slot.terminated.cancelled() => return Ended::Fatal(shutting_down()),
-                frame = self.wire.next_frame() => frame,
+                error = self.notifications.disconnected() => {
+                    warn!(user = self.session.user(), reason = error.detail, "disconnecting a listener");
+                    return Ended::Fatal(error);
+                }
+                frame = notifications::next_frame(self.wire, &self.notifications, self.takes_notifications) => frame,
                 () = closing.cancelled() => return Ended::Fatal(shutting_down()),
                 error = idle::passed(idle) => return Ended::Fatal(error),
             };
@@ -147,6 +157,7 @@ impl Connection<'_> {
             return Ok(());
         }
         let is_extended = matches!(frame.kind, b'P' | b'B' | b'D' | b'E' | b'C' | b'H');
+        self.takes_notifications &= matches!(frame.kind, b'H' | b'C' | b'c' | b'f');
         let served = match frame.request(self.wire.encoding()) {
             Ok(request) => self.serve_request(request, frame.held).await,
             Err(error) => Err(Failure::Error(error)),
@@ -223,7 +234,9 @@ impl Connection<'_> {
         if status == TransactionStatus::Idle {
             // Portals end with their transaction.
             self.portals.clear();
+            notifications::append(self.wire, &self.notifications);
         }
+        self.takes_notifications = status == TransactionStatus::Idle;
         backend::ready_for_query(self.wire.output(), status);
         self.idle = IdleLimit::from_now(&self.session);
         if let Some(keepalive) = &mut self.keepalive

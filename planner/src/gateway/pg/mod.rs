@@ -24,6 +24,7 @@ mod cancel;
 mod rows;
 mod portal;
 mod idle;
+mod notifications;
 mod keepalive;
 mod startup;
 mod connection;

@@ -29,6 +29,12 @@ pub fn recode(output: &mut BytesMut, start: usize, encoding: Encoding) {
                 output.put_slice(&encoding.encode_lossy(&String::from_utf8_lossy(&message[HEAD_BYTES..])));
                 end_message(output, place);
             }
+            b'A' => {
+                let (place, (pid, strings)) = (begin_message(output, b'A'), message[HEAD_BYTES..].split_at(4));
+                output.put_slice(pid);
+                output.put_slice(&encoding.encode_lossy(&String::from_utf8_lossy(strings)));
+                end_message(output, place);
+            }
             b'T' => recode_columns(message, encoding, output),
             _ => output.put_slice(message),
         }

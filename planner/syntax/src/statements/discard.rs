@@ -1,7 +1,6 @@
-//! DISCARD and UNLISTEN, with which pools reset a session.
+//! DISCARD, with which pools reset a session.
 
 use meridian_planner_base::error::SqlError;
-use sqlparser::tokenizer::Token;
 
 use crate::statement::Statement;
 use crate::tokens::Cursor;
@@ -17,14 +16,4 @@ pub(crate) fn discard(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect_end()?;
     // Sessions have no plans or sequences of their own that could be discarded.
     Ok(tag.map_or(Statement::DiscardAll, |tag| Statement::Nothing { tag }))
-}
-
-/// `UNLISTEN {* | channel}`. LISTEN is not supported, so there is nothing to end.
-pub(crate) fn unlisten(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    cursor.skip(1);
-    if !cursor.eat(&Token::Mul) {
-        cursor.identifier()?;
-    }
-    cursor.expect_end()?;
-    Ok(Statement::Nothing { tag: "UNLISTEN" })
 }

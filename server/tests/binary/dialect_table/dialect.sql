@@ -93,5 +93,5 @@ LOCK TABLE k
 ROLLBACK
 DISCARD ALL
 DO $$ BEGIN END $$
-LISTEN news -- refused
-NOTIFY news -- refused
+LISTEN news
+NOTIFY news

@@ -1,0 +1,31 @@
+//! LISTEN, UNLISTEN and NOTIFY.
+
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::notifications::ListenChange;
+use sqlparser::tokenizer::Token;
+
+use crate::statement::Statement;
+use crate::tokens::Cursor;
+
+/// `LISTEN channel`
+pub(crate) fn listen(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let channel = cursor.identifier()?;
+    cursor.expect_end().map(|()| Statement::Listen(ListenChange::Listen(channel)))
+}
+
+/// `UNLISTEN {* | channel}`
+pub(crate) fn unlisten(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let channel = if cursor.eat(&Token::Mul) { None } else { Some(cursor.identifier()?) };
+    cursor.expect_end().map(|()| Statement::Listen(ListenChange::Unlisten(channel)))
+}
+
+/// `NOTIFY channel [, 'payload']`
+pub(crate) fn notify(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let channel = cursor.identifier()?;
+    let payload =
+        if cursor.eat(&Token::Comma) { cursor.string().ok_or_else(|| cursor.error())? } else { String::new() };
+    cursor.expect_end().map(|()| Statement::Notify { channel, payload })
+}
