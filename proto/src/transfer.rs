@@ -1,6 +1,6 @@
 //! Backups and restores while they run (R34). Each belongs to a workspace, so it ends with its access node's process.
 
-use crate::catalog::{CatalogObject, Cell, Table};
+use crate::catalog::{CatalogObject, CatalogObjectKey, Cell, Table};
 use crate::ids::{ChunkId, Ts};
 use crate::time::TimeUs;
 
@@ -65,6 +65,16 @@ pub enum TransferStep {
     AddChunks(Vec<(Cell, Option<TimeUs>)>),
     /// Gives the tables their names and constraints, and creates the other objects.
     Publish(Vec<CatalogObject>),
+}
+
+/// The changes of its source's catalog that a standby applies (R56).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CatalogReplay {
+    pub floors: Floors,
+    /// Keys of the objects that go first. Chunks have the standby's ids.
+    pub removed: Vec<CatalogObjectKey>,
+    /// New and changed objects. A chunk stands for its cell, which gets a chunk unless it has one.
+    pub changed: Vec<CatalogObject>,
 }
 
 impl TransferKind {

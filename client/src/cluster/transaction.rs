@@ -17,6 +17,7 @@ mod floor;
 mod in_sync_min;
 mod single;
 mod turns;
+mod replay;
 mod workspace;
 
 mod commit;

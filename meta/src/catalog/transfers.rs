@@ -95,7 +95,7 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    fn raise_floors(&mut self, floors: Floors) -> Result<(), Refusal> {
+    pub(super) fn raise_floors(&mut self, floors: Floors) -> Result<(), Refusal> {
         let counters = &mut self.counters;
         counters.oid = counters.oid.max(floors.oid);
         counters.hypertable = counters.hypertable.max(floors.hypertable);
