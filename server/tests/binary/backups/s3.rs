@@ -1,67 +1,37 @@
 //! Backups and the tier on a real S3 server, which `.ci/setup` brings.
 
-use std::process::{Child, Command, Stdio};
-
 use nix::sys::signal::Signal;
 
 use super::faults::{ROWS, fill};
-use crate::common::{Node, NodeSpec, Port, signal_child, until};
+use crate::common::{Node, NodeSpec, S3Server, signal_child};
 use crate::tiering;
 
-const KEY_ID: &str = "key-of-the-test";
-const SECRET: &str = "secret-of-the-test";
+const KEY_ID: &str = S3Server::KEY_ID;
+const SECRET: &str = S3Server::SECRET;
 
-struct Server {
-    process: Child,
-    port: Port,
-    folder: tempfile::TempDir,
-}
-
-impl Server {
-    async fn start() -> Self {
-        let (folder, port) = (tempfile::tempdir().unwrap(), Port::take());
-        let drive = folder.path().join("drive");
-        std::fs::create_dir_all(drive.join("bucket")).unwrap();
-        let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/s3/bin/minio"));
-        command.args(["server", "--quiet", "--address", &port.address()]).arg(drive).env("HOME", folder.path());
-        command.envs([("MINIO_ROOT_USER", KEY_ID), ("MINIO_ROOT_PASSWORD", SECRET), ("MINIO_CI_CD", "1")]);
-        command.envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")));
-        crate::common::signal_at_end(command.stdout(Stdio::null()), Signal::SIGKILL);
-        let process = command.spawn().expect("the S3 server of .ci/setup");
-        until("the S3 server listens", || std::net::TcpStream::connect(port.address()).is_ok()).await;
-        Self { process, port, folder }
-    }
-
-    fn node(&self, name: &str, secret: &str, timeout: &str) -> Node {
-        let settings = [
-            "backup.url=s3://bucket/a/prefix".to_owned(),
-            format!("backup.timeout={timeout}"),
-            "tier.url=s3://bucket/a/prefix".to_owned(),
-            format!("tier.timeout={timeout}"),
-            format!("s3.endpoint=http://{}", self.port.address()),
-        ];
-        let flags = settings.into_iter().flat_map(|setting| ["--set".to_owned(), setting]).collect();
-        let folder = self.folder.path().join(name);
-        let mut node = Node::new(NodeSpec { role: "all", name: name.to_owned(), folder, join: vec![], flags });
-        let mut command = node.command();
-        command.envs([("MERIDIAN_S3__ACCESS_KEY_ID", KEY_ID), ("MERIDIAN_S3__SECRET_ACCESS_KEY", secret)]);
-        node.run_command(command);
-        node.wait_ready();
-        node
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = (self.process.kill(), self.process.wait());
-    }
+fn start_node(server: &S3Server, name: &str, secret: &str, timeout: &str) -> Node {
+    let settings = [
+        "backup.url=s3://bucket/a/prefix".to_owned(),
+        format!("backup.timeout={timeout}"),
+        "tier.url=s3://bucket/a/prefix".to_owned(),
+        format!("tier.timeout={timeout}"),
+        format!("s3.endpoint={}", server.proxy.url()),
+    ];
+    let flags = settings.into_iter().flat_map(|setting| ["--set".to_owned(), setting]).collect();
+    let folder = server.folder.path().join(name);
+    let mut node = Node::new(NodeSpec { role: "all", name: name.to_owned(), folder, join: vec![], flags });
+    let mut command = node.command();
+    command.envs([("MERIDIAN_S3__ACCESS_KEY_ID", KEY_ID), ("MERIDIAN_S3__SECRET_ACCESS_KEY", secret)]);
+    node.run_command(command);
+    node.wait_ready();
+    node
 }
 
 #[tokio::test]
 #[ignore = "second suite: needs an S3 server"]
 async fn a_backup_goes_to_s3_and_comes_back() {
-    let server = Server::start().await;
-    let source = server.node("source", SECRET, "60s");
+    let server = S3Server::start().await;
+    let source = start_node(&server, "source", SECRET, "60s");
     let sql = source.connect().await;
     let expected = fill(&sql).await;
     // One segment takes several requests.
@@ -70,7 +40,7 @@ async fn a_backup_goes_to_s3_and_comes_back() {
     for statement in ["CALL backup_cluster('first')", "CALL backup_cluster('second')", "CALL drop_backup('first')"] {
         sql.run(statement).await;
     }
-    let target = server.node("target", SECRET, "60s");
+    let target = start_node(&server, "target", SECRET, "60s");
     let restored = target.connect().await;
     restored.run("CALL restore_cluster()").await;
     assert_eq!((restored.one(ROWS).await, restored.one(sums).await), (expected, sql.one(sums).await));
@@ -80,8 +50,9 @@ async fn a_backup_goes_to_s3_and_comes_back() {
 #[tokio::test]
 #[ignore = "second suite: needs an S3 server"]
 async fn a_server_that_refuses_hangs_or_is_gone_fails_only_the_backup() {
-    let mut server = Server::start().await;
-    let (node, stranger) = (server.node("node", SECRET, "3s"), server.node("stranger", "another-secret", "3s"));
+    let mut server = S3Server::start().await;
+    let (node, stranger) =
+        (start_node(&server, "node", SECRET, "3s"), start_node(&server, "stranger", "another-secret", "3s"));
     let sql = node.connect().await;
     let expected = fill(&sql).await;
     sql.wait_for("CALL backup_cluster()", &[]).await;
@@ -99,8 +70,8 @@ async fn a_server_that_refuses_hangs_or_is_gone_fails_only_the_backup() {
 #[tokio::test]
 #[ignore = "second suite: needs an S3 server"]
 async fn tiered_chunks_lie_on_s3_and_a_server_that_hangs_holds_back_no_other_query() {
-    let server = Server::start().await;
-    let mut node = server.node("node", SECRET, "3s");
+    let server = S3Server::start().await;
+    let mut node = start_node(&server, "node", SECRET, "3s");
     let sql = node.connect().await;
     tiering::fill(&sql, 1).await;
     // One object takes several requests.
