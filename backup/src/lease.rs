@@ -32,8 +32,15 @@ impl Runner {
     ) -> Result<Lease, Refusal> {
         loop {
             let progress = TransferProgress::default();
-            let transfer =
-                Transfer { kind, number, name: name.to_owned(), started: now(), progress, forgettable: None };
+            let transfer = Transfer {
+                kind,
+                number,
+                name: name.to_owned(),
+                started: now(),
+                progress,
+                forgettable: None,
+                resumption: None,
+            };
             let workspace = self.transactions.open_workspace(self.node).await?;
             let lease = Lease { cluster: self.cluster.clone(), workspace, number };
             match lease.step(TransferStep::Begin(transfer, floors)).await {

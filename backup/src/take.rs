@@ -214,6 +214,7 @@ impl Work for Captures<'_> {
             snapshot: self.cut.mark.snapshot.0,
             chunks: chunks.collect(),
             columns: columns.collect(),
+            key_id: 0,
         })
     }
 

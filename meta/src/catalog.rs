@@ -38,6 +38,7 @@ mod standby;
 #[cfg(test)]
 mod tests;
 mod templates;
+mod restores;
 mod transfers;
 mod upgrades;
 mod validate;

@@ -237,6 +237,9 @@ impl Command {
             {
                 ClusterVersion::SECOND
             }
+            Self::Workspace { step: WorkspaceStep::Transfer(step), .. } if step.extends_restores() => {
+                ClusterVersion::SECOND
+            }
             _ if self.has_missing_values() || self.has_row_security() => ClusterVersion::SECOND,
             _ => self.types().into_iter().map(SqlType::version).max().unwrap_or_default(),
         }

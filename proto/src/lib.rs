@@ -44,6 +44,7 @@ pub mod start;
 pub mod table_lock;
 pub mod time_mark;
 pub mod catalog;
+pub mod renumbering;
 pub mod transfer;
 pub mod command;
 pub mod job;

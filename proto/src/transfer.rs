@@ -1,4 +1,5 @@
 //! Backups and restores while they run (R34). Each belongs to a workspace, so it ends with its access node's process.
+//! Only the workspace of an interrupted restore stays, for the restore that resumes it (R51).
 
 use crate::catalog::{CatalogObject, CatalogObjectKey, Cell, Table};
 use crate::ids::{ChunkId, Ts};
@@ -20,6 +21,17 @@ pub struct Transfer {
     pub progress: TransferProgress,
     /// While this is set, the catalog forgets no dropped chunks but these, which no capture needs.
     pub forgettable: Option<Vec<ChunkId>>,
+    /// `None` for a transfer that leaves nothing behind when it is interrupted.
+    pub resumption: Option<Resumption>,
+}
+
+/// A restore takes over the tables of an interrupted one with an equal value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Resumption {
+    /// The backup, the timestamp and the target.
+    pub key: String,
+    /// The first of the OIDs that the restore has allocated; 0 if its objects keep theirs.
+    pub first_oid: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +41,9 @@ pub enum TransferKind {
     Removal,
     Restore,
     TableRestore,
+    DatabaseRestore,
+    /// A restore that has failed or lost its access node. Its workspace belongs to no process.
+    Interrupted,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,6 +80,21 @@ pub enum TransferStep {
     AddChunks(Vec<(Cell, Option<TimeUs>)>),
     /// Gives the tables their names and constraints, and creates the other objects.
     Publish(Vec<CatalogObject>),
+    /// Drops chunks of the workspace's tables.
+    DropChunks(Vec<ChunkId>),
+    /// Ends the workspace of a restore, and leaves nothing to resume.
+    Discard,
+}
+
+impl TransferStep {
+    /// Whether the step belongs to restores that resume, skip chunks or bring one database, which 0.2.0 lacks.
+    #[must_use]
+    pub fn extends_restores(&self) -> bool {
+        match self {
+            Self::Begin(transfer, _) => transfer.resumption.is_some() || transfer.kind == TransferKind::DatabaseRestore,
+            step => matches!(step, Self::DropChunks(_) | Self::Discard),
+        }
+    }
 }
 
 /// The changes of its source's catalog that a standby applies (R56).
@@ -78,7 +108,8 @@ pub struct CatalogReplay {
 }
 
 impl TransferKind {
-    pub const ALL: [Self; 4] = [Self::Backup, Self::Removal, Self::Restore, Self::TableRestore];
+    pub const ALL: [Self; 6] =
+        [Self::Backup, Self::Removal, Self::Restore, Self::TableRestore, Self::DatabaseRestore, Self::Interrupted];
 
     /// Whether the transfer changes the store. Only one such transfer runs at a time.
     #[must_use]
@@ -93,6 +124,8 @@ impl TransferKind {
             Self::Removal => "drop",
             Self::Restore => "restore",
             Self::TableRestore => "restore table",
+            Self::DatabaseRestore => "restore database",
+            Self::Interrupted => "interrupted restore",
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::command::Command;
 use crate::ids::{ChunkId, DatabaseId, Incarnation, NodeId, TableId, TransactionId, Ts};
 use crate::schema::TableSchema;
 use crate::table_lock::TableLock;
-use crate::transfer::{Transfer, TransferStep};
+use crate::transfer::{Transfer, TransferKind, TransferStep};
 
 /// Start of the name of every private SQL schema. PostgreSQL's tools skip schemas with such names.
 const PRIVATE_PREFIX: &str = "pg_temp_";
@@ -74,6 +74,11 @@ pub enum WorkspaceStep {
 }
 
 impl Workspace {
+    #[must_use]
+    pub fn is_interrupted_restore(&self) -> bool {
+        self.transfer.as_ref().is_some_and(|transfer| transfer.kind == TransferKind::Interrupted)
+    }
+
     #[must_use]
     pub fn claim(&self, table: TableId) -> Option<&Claim> {
         self.claims.iter().find(|claim| claim.table == table)

@@ -74,6 +74,7 @@ impl Healer {
             chunk: chunk.0,
             node,
             detail: damage.detail.clone(),
+            is_in_tier: false,
         };
         self.damaged().iter().take(REPORTED_MAX).map(copy).collect()
     }

@@ -125,7 +125,7 @@ impl Catalog {
         }
     }
 
-    fn check_database_name(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn check_database_name(&self, name: &str) -> Result<(), Refusal> {
         if name.is_empty() {
             return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
@@ -135,7 +135,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn store_initial_databases(&mut self) {
+    pub(super) fn store_initial_databases(&mut self) {
         if self.databases.is_empty() {
             let initial: Vec<_> = self.databases().map(|database| Database::clone(database)).collect();
             initial.into_iter().for_each(|database| self.put_database(database));

@@ -4,19 +4,14 @@
 use std::collections::BTreeMap;
 
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::job::{Job, JobHistory};
-use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
-use meridian_proto::object::{Comment, Object, ObjectKind};
+use meridian_proto::object::{Comment, Object};
+use meridian_proto::renumbering::{Renumbering, oids_of};
 use meridian_proto::role::{Access, BOOTSTRAP, DATABASE_OWNER, DefaultGrant};
-use meridian_proto::schema::Column;
 use meridian_proto::workspace::workspace_of;
-use meridian_proto::{CatalogVersion, DatabaseId, JobId, TableId};
+use meridian_proto::{CatalogVersion, DatabaseId, JobId};
 
 use super::Catalog;
-
-/// The OIDs of the copies, by those of the template's objects.
-struct Renumbering(BTreeMap<u32, u32>);
 
 impl Catalog {
     pub(super) fn copy_template(&mut self, version: CatalogVersion, template: DatabaseId, database: DatabaseId) {
@@ -76,78 +71,6 @@ impl Catalog {
             let (id, table) = (JobId(self.counters.job), oids.of_table(job.table));
             let history = JobHistory { next_start: job.history.next_start, ..JobHistory::default() };
             self.put_job(Job { id, database, table, history, ..job });
-        }
-    }
-}
-
-fn oids_of<'a>(tables: &'a [Table], objects: &'a [Object]) -> impl Iterator<Item = u32> + 'a {
-    let checks = objects.iter().flat_map(|object| match &object.kind {
-        ObjectKind::Domain(domain) => domain.checks.as_slice(),
-        _ => &[],
-    });
-    let constraints = tables.iter().flat_map(|table| table.part_oids()).chain(checks.map(|check| check.oid));
-    tables.iter().map(|table| table.id.0).chain(objects.iter().map(|object| object.oid)).chain(constraints)
-}
-
-impl Renumbering {
-    fn of(&self, oid: u32) -> u32 {
-        self.0.get(&(oid & !ARRAY_OID_BIT)).map_or(oid, |new| new | (oid & ARRAY_OID_BIT))
-    }
-
-    fn of_table(&self, table: TableId) -> TableId {
-        TableId(self.of(table.0))
-    }
-
-    fn table(&self, mut table: Table) -> Table {
-        table.id = self.of_table(table.id);
-        table.schema.columns.iter_mut().for_each(|column| self.column(column));
-        table.constraints.iter_mut().for_each(|constraint| self.constraint(constraint));
-        table.row_security.policies.iter_mut().for_each(|policy| policy.oid = self.of(policy.oid));
-        table
-    }
-
-    fn object(&self, mut object: Object) -> Object {
-        object.oid = self.of(object.oid);
-        match &mut object.kind {
-            ObjectKind::Sequence(sequence) => sequence.owner.iter_mut().for_each(|of| of.0 = self.of_table(of.0)),
-            ObjectKind::View(view) => {
-                if let Some(aggregate) = &mut view.continuous {
-                    aggregate.materialization = self.of_table(aggregate.materialization);
-                    aggregate.source = self.of_table(aggregate.source);
-                }
-                if let Some(materialized) = &mut view.materialized {
-                    materialized.table = self.of_table(materialized.table);
-                    object.name = materialized.object_name();
-                }
-            }
-            ObjectKind::Domain(domain) => {
-                self.column(&mut domain.value);
-                domain.checks.iter_mut().for_each(|check| self.constraint(check));
-            }
-            ObjectKind::Composite(attributes) => attributes.iter_mut().for_each(|column| self.column(column)),
-            ObjectKind::Trigger(trigger) => {
-                (trigger.table, trigger.function) = (self.of_table(trigger.table), self.of(trigger.function));
-                object.name = trigger.object_name();
-            }
-            ObjectKind::Schema | ObjectKind::Enum(_) | ObjectKind::Routine(_) => {}
-        }
-        object
-    }
-
-    fn column(&self, column: &mut Column) {
-        match &mut column.modifier {
-            Some(Modifier::UserType(oid)) => *oid = self.of(*oid),
-            Some(Modifier::Domain { oid, type_oid, .. }) => {
-                (*oid, *type_oid) = (self.of(*oid), type_oid.map(|oid| self.of(oid)));
-            }
-            _ => {}
-        }
-    }
-
-    fn constraint(&self, constraint: &mut Constraint) {
-        constraint.oid = self.of(constraint.oid);
-        if let ConstraintKind::Foreign(foreign) = &mut constraint.kind {
-            foreign.table = self.of_table(foreign.table);
         }
     }
 }

@@ -31,6 +31,14 @@ impl Catalog {
             return self.begin_transfer(workspace, transfer, floors);
         };
         match (step, transfer.kind.writes()) {
+            (TransferStep::Discard, false) => {
+                self.close_workspace(&workspace);
+                return Ok(Reply::Done);
+            }
+            _ if workspace.is_interrupted_restore() => {
+                return Err(Refusal::Aborted("the restore was interrupted".to_owned()));
+            }
+            (TransferStep::DropChunks(chunks), false) => self.drop_restored_chunks(workspace.oid, &chunks)?,
             (TransferStep::Report(progress), _) => transfer.progress = progress,
             (TransferStep::KeepDropped(keeps), true) => {
                 transfer.forgettable = keeps.then(|| self.dropping.keys().copied().collect());
@@ -79,6 +87,7 @@ impl Catalog {
             let message = format!("the {} of \"{}\" is running", other.kind.name(), other.name);
             return Err(Refusal::catalog(OBJECT_IN_USE, message));
         }
+        self.resume_restore(workspace.oid, &transfer);
         if transfer.kind == TransferKind::Restore {
             self.check_empty(workspace.oid)?;
             // An open transaction may hold OIDs that objects of the backup have.
@@ -126,6 +135,9 @@ impl Catalog {
     }
 
     fn add_table(&mut self, version: CatalogVersion, workspace: u32, mut table: Table) -> Result<(), Refusal> {
+        if self.keep_resumed_table(workspace, &table) {
+            return Ok(());
+        }
         if table.id.0 > self.counters.oid || self.tables.contains_key(&table.id) {
             return Err(Refusal::Protocol(format!("the OID {} is not free", table.id)));
         }
@@ -176,6 +188,7 @@ impl Catalog {
         for object in objects {
             match object {
                 CatalogObject::Table(table) => tables.push(table),
+                part if kind == TransferKind::DatabaseRestore => self.publish_in_database(part)?,
                 CatalogObject::Object(object) if kind == TransferKind::Restore => self.put_object(object),
                 CatalogObject::Object(object) => {
                     self.within(object.database, |catalog| catalog.create_object(object, false, false))?;
@@ -220,7 +233,7 @@ fn not_empty(reason: &str) -> Refusal {
     Refusal::Catalog {
         sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
         message: format!("a restore needs an empty cluster, and {reason}"),
-        hint: Some("Start a new cluster, or bring single tables back with restore_table.".to_owned()),
+        hint: Some("Start a new cluster, or bring parts back with restore_table or restore_database.".to_owned()),
     }
 }
 

@@ -119,7 +119,7 @@ impl Catalog {
             (WorkspaceStep::Commit(_), true) if workspace.commit.is_some() => {}
             (WorkspaceStep::Commit(commit), true) => self.commit_workspace(version, workspace, commit)?,
             (WorkspaceStep::Close { .. }, false) | (WorkspaceStep::Close { is_resolved: true }, true) => {
-                self.close_workspace(&workspace)
+                self.close_or_interrupt(workspace)
             }
             _ => return Err(Refusal::Conflict(format!("workspace {oid} is in another phase"))),
         }
@@ -209,7 +209,7 @@ impl Catalog {
         self.changed.insert(CatalogObjectKey::Workspace(workspace.oid));
     }
 
-    fn private_tables(&self, workspace: u32) -> impl Iterator<Item = &Arc<Table>> {
+    pub(super) fn private_tables(&self, workspace: u32) -> impl Iterator<Item = &Arc<Table>> {
         self.tables.values().filter(move |table| workspace_of(&table.namespace) == Some(workspace))
     }
 

@@ -100,7 +100,9 @@ impl Steering {
             if report.is_full != node.standing.is_full {
                 changes.push((node.id, NodeChange::Full(report.is_full)));
             }
-            heard.damaged.extend(report.damaged.iter().map(|copy| (ChunkId(copy.chunk), node.id)));
+            heard.damaged.extend(
+                report.damaged.iter().filter(|copy| !copy.is_in_tier).map(|copy| (ChunkId(copy.chunk), node.id)),
+            );
             for log in &report.log_ends {
                 let end = LogPosition { epoch: Epoch(log.end_epoch), lsn: Lsn(log.end_lsn) };
                 heard.log_ends.insert((ChunkId(log.chunk), node.id), (Epoch(log.epoch), end));

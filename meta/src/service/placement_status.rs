@@ -41,7 +41,11 @@ fn status(
             .is_some_and(|of| of.state == ChunkState::Active && of.in_sync.contains(&NodeId(copy.node)))
     });
     let heard = Heard {
-        damaged: damaged.iter().map(|copy| (ChunkId(copy.chunk), NodeId(copy.node))).collect(),
+        damaged: damaged
+            .iter()
+            .filter(|copy| !copy.is_in_tier)
+            .map(|copy| (ChunkId(copy.chunk), NodeId(copy.node)))
+            .collect(),
         ..Heard::default()
     };
     // Paused moves are listed too, so that an operator can look at them first.

@@ -31,5 +31,9 @@ fn abandoned(view: &CatalogView) -> Vec<u32> {
         view.node(workspace.node)
             .is_none_or(|node| node.incarnation != workspace.incarnation || node.state == NodeState::Dead)
     };
-    view.workspaces().filter(is_gone).map(|workspace| workspace.oid).collect()
+    view.workspaces()
+        .filter(|workspace| !workspace.is_interrupted_restore())
+        .filter(is_gone)
+        .map(|workspace| workspace.oid)
+        .collect()
 }

@@ -3,7 +3,7 @@
 use super::{ConvertError, convert_all, into_all, required};
 use crate::ids::{ChunkId, Ts};
 use crate::time::TimeUs;
-use crate::transfer::{CatalogReplay, Floors, Transfer, TransferKind, TransferProgress, TransferStep};
+use crate::transfer::{CatalogReplay, Floors, Resumption, Transfer, TransferKind, TransferProgress, TransferStep};
 use crate::wire;
 use crate::wire::transfer_step::Step;
 
@@ -17,6 +17,7 @@ impl From<Transfer> for wire::Transfer {
             progress: Some(transfer.progress.into()),
             keeps_dropped: transfer.forgettable.is_some(),
             forgettable: into_all(transfer.forgettable.unwrap_or_default()),
+            resumption: transfer.resumption.map(|Resumption { key, first_oid }| wire::Resumption { key, first_oid }),
         }
     }
 }
@@ -32,6 +33,7 @@ impl TryFrom<wire::Transfer> for Transfer {
             started: TimeUs(wire.started),
             progress: wire.progress.unwrap_or_default().into(),
             forgettable: wire.keeps_dropped.then(|| wire.forgettable.into_iter().map(ChunkId).collect()),
+            resumption: wire.resumption.map(|wire::Resumption { key, first_oid }| Resumption { key, first_oid }),
         })
     }
 }
@@ -66,6 +68,8 @@ impl From<TransferStep> for wire::TransferStep {
                 Step::AddChunks(wire::AddChunks { chunks: chunks.collect() })
             }
             TransferStep::Publish(objects) => Step::Publish(wire::PublishObjects { objects: into_all(objects) }),
+            TransferStep::DropChunks(chunks) => Step::DropChunks(wire::RestoredChunks { chunks: into_all(chunks) }),
+            TransferStep::Discard => Step::Discard(true),
         };
         Self { step: Some(step) }
     }
@@ -89,6 +93,8 @@ impl TryFrom<wire::TransferStep> for TransferStep {
                 Self::AddChunks(add.chunks.into_iter().map(chunk).collect::<Result<_, ConvertError>>()?)
             }
             Step::Publish(publish) => Self::Publish(convert_all(publish.objects)?),
+            Step::DropChunks(dropped) => Self::DropChunks(dropped.chunks.into_iter().map(ChunkId).collect()),
+            Step::Discard(_) => Self::Discard,
         })
     }
 }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use meridian_proto::{Lsn, Refusal, SegmentId, Ts};
+use meridian_proto::{ChunkId, Lsn, Refusal, SegmentId, Ts};
 
 use super::chunk::{Chunk, ChunkState};
 use super::live_segment::LiveSegment;
@@ -45,6 +45,13 @@ pub enum ImagePart {
 }
 
 impl<D: Disk> Shard<D> {
+    /// Whether [`Self::restore_chunk`] has filled a chunk that no statement has seen yet.
+    #[must_use]
+    pub fn is_restored(&self, id: ChunkId, cut: Ts) -> bool {
+        // Only a restore gives a chunk a horizon before its first deletion.
+        self.inner().chunk(id).is_ok_and(|chunk| chunk.state.borrow().replica.state().horizon >= cut)
+    }
+
     /// Gives a chunk that has only this replica, and no rows, those of an image. A repeated call changes nothing.
     /// A crash leaves all rows or none.
     pub async fn restore_chunk(
@@ -57,8 +64,7 @@ impl<D: Disk> Shard<D> {
         inner.check_alive()?;
         let _claim = inner.removals.claim(id)?;
         let old = inner.chunk(id).ok();
-        // Only a restore gives a chunk a horizon before its first deletion.
-        if old.as_ref().is_some_and(|old| old.state.borrow().replica.state().horizon >= image.cut) {
+        if self.is_restored(id, image.cut) {
             return Ok(());
         }
         let is_unused = |old: &Rc<Chunk<D>>| {

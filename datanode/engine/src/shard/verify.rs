@@ -1,6 +1,7 @@
 //! Verifies a replica's files against their checksums. All bytes come from the disk, none from a cache.
 
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 
 use meridian_proto::{ChunkId, Refusal, SegmentId};
 
@@ -8,6 +9,7 @@ use super::chunk::{Chunk, Health};
 use super::{Inner, Shard};
 use crate::disk::Disk;
 use crate::layout;
+use crate::objects::{Object, Objects, SegmentFile};
 use crate::segment::{SegmentExpectation, SegmentReader};
 
 impl<D: Disk> Shard<D> {
@@ -24,6 +26,18 @@ impl<D: Disk> Shard<D> {
         self.inner().verify_files(&chunk, pace).await.map_err(|refusal| chunk.explain(refusal))?;
         if chunk.health.get() == Health::Doubted {
             chunk.health.set(Health::Sound);
+        }
+        Ok(())
+    }
+
+    /// Verifies all checksums of a segment in the tier, with the bytes that `objects` gives.
+    pub async fn verify_object(&self, objects: &Arc<dyn Objects>, object: Object) -> Result<(), Refusal> {
+        let cluster = self.inner().options.cluster;
+        let expected = SegmentExpectation { cluster, chunk: object.chunk, segment: object.segment };
+        let reader = SegmentReader::of(SegmentFile::<D::File>::tiered(Some(objects), object)?, expected).await?;
+        for row_group in 0..reader.row_groups().len() {
+            self.inner().check_alive()?;
+            reader.verify_row_group(row_group).await?;
         }
         Ok(())
     }
