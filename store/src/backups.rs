@@ -3,27 +3,23 @@
 //! Each collector leaves a roll of the backups that it has spared. The roll hides a descriptor that is written after
 //! its objects were deleted, and shows one that a listing leaves out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use futures::{StreamExt, stream};
-use meridian_proto::sqlstate::{DATA_CORRUPTED, FEATURE_NOT_SUPPORTED, UNDEFINED_FILE};
+use meridian_proto::sqlstate::{DATA_CORRUPTED, UNDEFINED_FILE};
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::timeline::CatalogTimeline;
-use meridian_proto::wire::{BackupContents, BackupDescriptor, BackupRoll, ChunkImage, StoredObject};
+use meridian_proto::wire::{BackupContents, BackupDescriptor, BackupRoll, ChunkImage, IndexedBackup, StoredObject};
 use meridian_proto::{ClusterId, Refusal};
-use object_store::ObjectStoreExt;
 use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStoreExt};
 use prost::Message;
-use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
+use crate::frame::{FIRST_FORMAT_VERSION, VIEW_OPTIONS_FORMAT_VERSION};
 use crate::objects::path_of;
-use crate::store::{Store, failure};
+use crate::store::Store;
 
-/// The newest format. A file has it only if the last release would restore its backup wrongly.
-pub const BACKUP_FORMAT_VERSION: u32 = 2;
-const FIRST_FORMAT_VERSION: u32 = 1;
-const MAGIC: &[u8; 8] = b"MRDNBKUP";
 /// Descriptors that are read at a time.
 const READS_MAX: usize = 16;
 /// Reads of the newest roll, which a collector may replace meanwhile.
@@ -48,6 +44,8 @@ pub struct Listing {
     pub late: Vec<u64>,
     /// Numbers of the rolls, in order.
     pub(crate) rolls: Vec<u64>,
+    /// The versions of the descriptors' files, by their numbers.
+    pub(crate) file_versions: BTreeMap<u64, String>,
 }
 
 impl Backup {
@@ -120,21 +118,37 @@ impl Store {
     }
 
     pub async fn backups(&self, cluster: ClusterId) -> Result<Listing, Refusal> {
-        self.backups_below(cluster, 0).await
+        self.backups_below(cluster, 0, &BTreeMap::new()).await
     }
 
     /// Trusts no listing for the backups below `number`: those that no roll has are asked for one by one.
-    pub(crate) async fn backups_below(&self, cluster: ClusterId, number: u64) -> Result<Listing, Refusal> {
+    pub(crate) async fn backups_below(
+        &self,
+        cluster: ClusterId,
+        number: u64,
+        indexed: &BTreeMap<u64, IndexedBackup>,
+    ) -> Result<Listing, Refusal> {
         // The roll is read last, so that it covers every descriptor whose objects were deleted before the listing.
-        let mut numbers = self.numbers_in(cluster, DESCRIPTORS).await?;
+        let file_versions = self.file_versions(cluster, DESCRIPTORS).await?;
+        let mut numbers: BTreeSet<u64> = file_versions.keys().copied().collect();
         let (rolls, roll) = self.newest_roll(cluster).await?;
         let (rolled, roll) =
             roll.map_or((0, BTreeSet::new()), |(rolled, roll)| (rolled, BTreeSet::from_iter(roll.numbers)));
         let late = numbers.extract_if(..rolled, |number| !roll.contains(number)).collect();
         numbers.extend(roll.into_iter().chain(rolled.max(1)..number));
-        let reads = numbers.into_iter().map(|number| async move { (number, self.descriptor(cluster, number).await) });
-        let mut listing = Listing { late, rolls, ..Listing::default() };
-        for (number, read) in stream::iter(reads).buffered(READS_MAX).collect::<Vec<_>>().await {
+        let reads = numbers.into_iter().map(|number| {
+            let known = indexed.get(&number).filter(|known| file_versions.get(&number) == Some(&known.file_version));
+            let known = known.and_then(|known| known.descriptor.clone());
+            async move {
+                match known {
+                    Some(descriptor) => (number, Ok(descriptor)),
+                    None => (number, self.descriptor(cluster, number).await),
+                }
+            }
+        });
+        let reads: Vec<_> = stream::iter(reads).buffered(READS_MAX).collect().await;
+        let mut listing = Listing { late, rolls, file_versions, ..Listing::default() };
+        for (number, read) in reads {
             match read {
                 Ok(descriptor) => listing.backups.push(Backup { cluster, descriptor }),
                 Err(refusal) if refusal.sqlstate() == UNDEFINED_FILE => {}
@@ -144,11 +158,25 @@ impl Store {
         Ok(listing)
     }
 
-    async fn numbers_in(&self, cluster: ClusterId, folder: &str) -> Result<BTreeSet<u64>, Refusal> {
-        let (mut numbers, folder) = (BTreeSet::new(), Path::from(format!("{cluster}/{folder}")));
-        self.list(&folder, |of| numbers.extend(of.location.filename().and_then(|name| name.parse::<u64>().ok())))
-            .await?;
-        Ok(numbers)
+    /// The greatest number of a listed descriptor or roll.
+    pub async fn last_number(&self, cluster: ClusterId) -> Result<u64, Refusal> {
+        let (descriptors, rolls) =
+            (self.numbers_in(cluster, DESCRIPTORS).await?, self.numbers_in(cluster, ROLLS).await?);
+        Ok(descriptors.into_iter().chain(rolls).max().unwrap_or(0))
+    }
+
+    pub(crate) async fn numbers_in(&self, cluster: ClusterId, directory: &str) -> Result<BTreeSet<u64>, Refusal> {
+        Ok(self.file_versions(cluster, directory).await?.into_keys().collect())
+    }
+
+    async fn file_versions(&self, cluster: ClusterId, directory: &str) -> Result<BTreeMap<u64, String>, Refusal> {
+        let mut versions = BTreeMap::new();
+        self.list(&Path::from(format!("{cluster}/{directory}")), |file| {
+            let number = file.location.filename().and_then(|name| name.parse::<u64>().ok());
+            versions.extend(number.map(|number| (number, version_of(&file))));
+        })
+        .await?;
+        Ok(versions)
     }
 
     /// The numbers of all rolls, and the newest one. A roll that stays unreadable must not hide the backups.
@@ -174,7 +202,7 @@ impl Store {
         roll: &BackupRoll,
         rolls: &[u64],
     ) -> Result<(), Refusal> {
-        self.write_framed(&path_in(cluster, ROLLS, number), roll).await?;
+        self.write_unencrypted(&path_in(cluster, ROLLS, number), roll).await?;
         for earlier in rolls.iter().filter(|earlier| **earlier < number) {
             self.delete(&path_in(cluster, ROLLS, *earlier)).await?;
         }
@@ -190,7 +218,8 @@ impl Store {
 
     /// Makes a backup exist.
     pub async fn publish(&self, backup: &Backup) -> Result<(), Refusal> {
-        let version = if backup.descriptor.has_access_rules { BACKUP_FORMAT_VERSION } else { FIRST_FORMAT_VERSION };
+        let version =
+            if backup.descriptor.has_access_rules { VIEW_OPTIONS_FORMAT_VERSION } else { FIRST_FORMAT_VERSION };
         self.write_versioned(&path_in(backup.cluster, DESCRIPTORS, backup.number()), version, &backup.descriptor).await
     }
 
@@ -215,38 +244,6 @@ impl Store {
             Err(self.damage(&path, "it describes another backup"))
         }
     }
-
-    pub(crate) async fn write_framed<M: Message + Default + PartialEq>(
-        &self,
-        path: &Path,
-        message: &M,
-    ) -> Result<(), Refusal> {
-        self.write_versioned(path, FIRST_FORMAT_VERSION, message).await
-    }
-
-    /// The file is read back, since a store may lose what it has acknowledged.
-    async fn write_versioned<M: Message + Default + PartialEq>(
-        &self,
-        path: &Path,
-        version: u32,
-        message: &M,
-    ) -> Result<(), Refusal> {
-        self.request("write", path, self.objects.put(path, encode(version, message).into())).await?;
-        if self.read_framed::<M>(path).await? != *message {
-            return Err(self.damage(path, "it is not what was written"));
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn read_framed<M: Message + Default>(&self, path: &Path) -> Result<M, Refusal> {
-        let bytes = self.request("read", path, async { self.objects.get(path).await?.bytes().await }).await?;
-        let (version, payload) = unframe(&bytes).ok_or_else(|| self.damage(path, "its checksum is wrong"))?;
-        if !(FIRST_FORMAT_VERSION..=BACKUP_FORMAT_VERSION).contains(&version) {
-            let message = format!("{}/{path} has format {version}, which needs a newer release", self.url);
-            return Err(failure(FEATURE_NOT_SUPPORTED, message));
-        }
-        M::decode(payload).map_err(|error| self.damage(path, &error.to_string()))
-    }
 }
 
 /// All objects of an image.
@@ -254,18 +251,11 @@ pub fn objects_of(image: &ChunkImage) -> impl Iterator<Item = &StoredObject> {
     image.manifest.iter().chain(image.segments.iter().filter_map(|segment| segment.object.as_ref()))
 }
 
-fn path_in(cluster: ClusterId, folder: &str, number: u64) -> Path {
+pub(crate) fn path_in(cluster: ClusterId, folder: &str, number: u64) -> Path {
     Path::from(format!("{cluster}/{folder}/{number}"))
 }
 
-fn encode(version: u32, message: &impl Message) -> Vec<u8> {
-    let mut bytes = [&MAGIC[..], &version.to_le_bytes(), &message.encode_to_vec()].concat();
-    bytes.extend_from_slice(digest(&SHA256, &bytes).as_ref());
-    bytes
-}
-
-fn unframe(bytes: &[u8]) -> Option<(u32, &[u8])> {
-    let (covered, checksum) = bytes.split_last_chunk::<SHA256_OUTPUT_LEN>()?;
-    let (version, payload) = covered.strip_prefix(MAGIC)?.split_first_chunk()?;
-    (digest(&SHA256, covered).as_ref() == checksum).then_some((u32::from_le_bytes(*version), payload))
+/// Changes whenever the file is written.
+fn version_of(file: &ObjectMeta) -> String {
+    format!("{} {} {}", file.size, file.last_modified.timestamp_micros(), file.e_tag.as_deref().unwrap_or_default())
 }

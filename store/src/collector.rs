@@ -1,6 +1,6 @@
 //! Decides which backups expire, and deletes the objects that no backup names (R36, R45).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -10,9 +10,11 @@ use meridian_proto::wire::BackupRoll;
 use meridian_proto::{ClusterId, Refusal, TimeUs};
 use object_store::path::Path;
 
-use crate::backups::{Backup, Listing, objects_of};
+use crate::backups::{Backup, Listing};
 use crate::claims::{BackupOwnership, NumberClaim};
-use crate::objects::{objects_path, path_of};
+use crate::index::Index;
+use crate::inventory::PAGE_OBJECTS;
+use crate::objects::objects_path;
 use crate::store::{Store, failure};
 
 /// How long backups without a name are kept.
@@ -60,9 +62,10 @@ impl Store {
         ownership: &BackupOwnership,
     ) -> Result<Garbage, Refusal> {
         let is_collected = |number: u64| number <= upto && ownership.is_exclusive(number);
-        let mut sizes = self.inventory(cluster).await?.sizes;
+        let mut index = self.read_index(cluster).await?;
+        let mut sizes = self.candidates(cluster, &mut index, needed).await?;
         sizes.retain(|path, _| number_of(path).is_some_and(is_collected));
-        let mut listing = self.backups_below(cluster, upto).await?;
+        let mut listing = self.backups_below(cluster, upto, &index.backups).await?;
         if let Some((number, refusal)) = listing.unreadable.pop() {
             let name = Backup::default_name(number);
             return Err(failure(refusal.sqlstate(), format!("{refusal}; if this lasts, drop the backup \"{name}\"")));
@@ -70,21 +73,17 @@ impl Store {
         if let Some(needed) = needed.filter(|needed| listing.backups.iter().all(|of| of.number() != *needed)) {
             return Err(failure(DATA_CORRUPTED, format!("{} does not list backup {needed}", self.url)));
         }
-        let (timelines, mut in_use) = (&ownership.timelines, BTreeSet::new());
-        for backup in &listing.backups {
-            // A backup of another timeline names no exclusive object, and may be dropped while it is read.
-            if timelines.is_forked() && backup.is_foreign_to(&timelines.own) {
-                continue;
-            }
-            let contents = self.contents(backup).await?;
-            for object in contents.images.iter().flat_map(objects_of).chain(&backup.descriptor.contents) {
-                sizes.remove(&path_of(cluster, object));
-                in_use.insert(object.number);
-            }
-        }
+        // A backup of another timeline names no exclusive object, and may be dropped while it is read.
+        let mut own: Vec<&Backup> = listing.backups.iter().collect();
+        own.retain(|backup| !ownership.timelines.is_forked() || !backup.is_foreign_to(&ownership.timelines.own));
+        self.update_index(&mut index, &own, &listing).await?;
+        sizes.retain(|path, _| !index.objects.contains_key(path));
+        let in_use: BTreeSet<u64> = index.objects.values().map(|object| object.number).collect();
         listing.rolls.retain(|number| is_collected(*number));
         // The roll comes before the caller confirms its lease, so every later backup sees it.
         self.write_roll(cluster, upto, &roll_of(&listing, ownership), &listing.rolls).await?;
+        // A full store must still be freed. The next collector then reads what the index lacks.
+        let _ = self.write_index(cluster, upto, index, is_collected).await;
         let is_spent =
             |claim: &NumberClaim| claim.number < upto && is_collected(claim.number) && !in_use.contains(&claim.number);
         Ok(Garbage {
@@ -96,6 +95,24 @@ impl Store {
             claims: ownership.claims.iter().copied().filter(is_spent).collect(),
             ownership: ownership.clone(),
         })
+    }
+
+    /// The sizes of the objects that may be garbage. After a backup that follows an indexed one, these are the indexed
+    /// objects. Strays need a listing, and one of n pages is made by every n-th collection.
+    async fn candidates(
+        &self,
+        cluster: ClusterId,
+        index: &mut Index,
+        taken: Option<u64>,
+    ) -> Result<HashMap<Path, u64>, Refusal> {
+        let is_next = index.backups.keys().next_back().is_some_and(|last| taken == Some(last + 1));
+        if is_next && self.folder.is_none() && index.unlisted_collections < (index.objects.len() / PAGE_OBJECTS) as u64
+        {
+            index.unlisted_collections += 1;
+            return Ok(index.objects.iter().map(|(path, object)| (path.clone(), object.stored_bytes)).collect());
+        }
+        index.unlisted_collections = 0;
+        Ok(self.inventory(cluster).await?.sizes)
     }
 
     /// The caller has made sure, after the search, that no backup above the garbage's numbers had begun.

@@ -4,14 +4,22 @@
 //! read. `backups` has the descriptors, which make backups exist. `verify` checks a backup, and the `collector` deletes
 //! the objects that no backup names. docs/internals/format/backup.md describes the bytes. `tier` has the segments of
 //! old chunks. `timelines` and `claims` keep a cluster and the copies of its directories apart.
+//! `retry` and `encryption` lie below all of these. The `index` spares the collector reading old backups again.
 //!
 //! Modules in order; each uses only those above it.
 
 mod shared_disk;
+mod counters;
+mod retry;
+mod credentials;
+mod encryption;
 mod store;
 mod location;
 mod objects;
+mod inventory;
+mod frame;
 mod backups;
+mod index;
 mod timelines;
 mod claims;
 mod verify;
@@ -21,11 +29,16 @@ mod tier;
 #[cfg(test)]
 mod tests;
 
-pub use backups::{BACKUP_FORMAT_VERSION, Backup, Listing, objects_of};
+pub use backups::{Backup, Listing, objects_of};
 pub use claims::{BackupOwnership, NumberClaim};
 pub use collector::{Garbage, Retention};
-pub use location::{Credentials, Location, Locations, S3Options, Url};
-pub use objects::{Download, Inventory, Upload};
+pub use counters::{Purpose, RequestEvent};
+pub use credentials::Credentials;
+pub use encryption::KeyRing;
+pub use frame::BACKUP_FORMAT_VERSION;
+pub use inventory::Inventory;
+pub use location::{Location, Locations, S3Options, Url};
+pub use objects::{Download, Upload, stored_bytes};
 pub use store::Store;
 pub use tier::{ListedObject, TierObject};
 pub use verify::Depth;

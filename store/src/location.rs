@@ -2,27 +2,30 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::{IO_ERROR, OBJECT_NOT_IN_PREREQUISITE_STATE};
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientOptions, RetryConfig};
 
-use crate::store::{Store, failure};
-
-/// Repetitions of a failed request to S3. With their pauses they take some ten seconds.
-const RETRIES_MAX: usize = 6;
+use crate::counters::{Purpose, RequestEvent};
+use crate::credentials::{Credentials, is_endpoint};
+use crate::encryption::KeyRing;
+use crate::retry::RetryingConnector;
+use crate::store::{Store, explain, failure};
 
 /// The stores that a node knows.
 #[derive(Clone, Debug, Default)]
 pub struct Locations {
     pub backup: Option<Location>,
     pub restore: Option<Location>,
+    /// Time for which an interrupted restore keeps its chunks; zero: not at all.
+    pub resume_within: Duration,
 }
 
 /// One of the two keys that name a store.
@@ -32,18 +35,22 @@ pub enum Url {
     Restore,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Location {
     url: String,
     backend: Backend,
-    /// Longest wait for one request, which carries at most 8 MiB.
+    /// Longest wait for one request with all its repetitions. A request carries at most 8 MiB.
     timeout: Duration,
+    purpose: Purpose,
+    keys: KeyRing,
+    /// The client of S3 once it is built. It keeps connections and temporary credentials.
+    client: Arc<OnceLock<AmazonS3>>,
 }
 
 #[derive(Clone, Debug)]
 enum Backend {
     Folder(PathBuf),
-    S3 { bucket: String, prefix: Path, options: S3Options },
+    S3 { bucket: String, prefix: Path, options: Box<S3Options> },
 }
 
 #[derive(Clone, Debug, Default)]
@@ -52,16 +59,10 @@ pub struct S3Options {
     pub endpoint: Option<String>,
     pub region: Option<String>,
     pub credentials: Option<Credentials>,
-}
-
-#[derive(Clone)]
-pub enum Credentials {
-    Keys {
-        id: String,
-        secret: String,
-    },
-    /// The role of the machine, from the cloud's metadata service.
-    Instance,
+    /// Whether each upload carries a SHA-256, which Object Lock demands.
+    pub sends_checksums: bool,
+    /// Whether the server lacks DeleteObjects.
+    pub deletes_singly: bool,
 }
 
 impl Locations {
@@ -82,7 +83,7 @@ impl Locations {
     #[must_use]
     pub fn readable(&self) -> Vec<Url> {
         match (&self.backup, &self.restore) {
-            (Some(backup), Some(restore)) if backup.url != restore.url => vec![Url::Backup, Url::Restore],
+            (Some(backup), Some(restore)) if backup.address() != restore.address() => vec![Url::Backup, Url::Restore],
             (None, Some(_)) => vec![Url::Restore],
             _ => vec![Url::Backup],
         }
@@ -97,7 +98,20 @@ impl Location {
             Some(("s3", rest)) => Backend::of_s3(rest, options)?,
             _ => return Err("expected file:///an/absolute/folder or s3://bucket/prefix".to_owned()),
         };
-        Ok(Self { url: url.trim_end_matches('/').to_owned(), backend, timeout })
+        Ok(Self {
+            url: url.trim_end_matches('/').to_owned(),
+            backend,
+            timeout,
+            purpose: Purpose::Backup,
+            keys: KeyRing::default(),
+            client: Arc::default(),
+        })
+    }
+
+    /// Counts the store's requests under `purpose`, and encrypts its files if there are `keys`.
+    #[must_use]
+    pub fn used_for(self, purpose: Purpose, keys: KeyRing) -> Self {
+        Self { purpose, keys, ..self }
     }
 
     /// A folder must exist. If it were created, backups for a share that is not mounted would stay on the node's disk.
@@ -105,11 +119,12 @@ impl Location {
         let location = self.clone();
         let opening = tokio::task::spawn_blocking(move || location.connect());
         let reason = match tokio::time::timeout(self.timeout, opening).await {
-            Ok(Ok(Ok(store))) => return Ok(store),
+            Ok(Ok(Ok(store))) => return Ok(Store { purpose: self.purpose, keys: self.keys.clone(), ..store }),
             Ok(Ok(Err(reason))) => reason,
             Ok(Err(error)) => error.to_string(),
             Err(_) => "it does not answer".to_owned(),
         };
+        self.purpose.note(RequestEvent::Failure);
         Err(failure(IO_ERROR, format!("could not open {}: {reason}", self.url)))
     }
 
@@ -126,25 +141,50 @@ impl Location {
     }
 
     fn connect_to_s3(&self, bucket: &str, prefix: &Path, options: &S3Options) -> Result<Store, String> {
+        // Without credentials the client would ask the metadata service by itself.
+        let credentials = options.credentials.as_ref().ok_or("there are no credentials")?;
+        let client = match self.client.get() {
+            Some(client) => client,
+            None => {
+                let built = self.build_client(bucket, options, credentials)?;
+                self.client.get_or_init(|| built)
+            }
+        };
+        let objects = PrefixStore::new(client.clone(), prefix.clone());
+        Ok(Store { secrets: credentials.secrets().into(), ..Store::on(Arc::new(objects), &self.url, self.timeout) })
+    }
+
+    fn build_client(&self, bucket: &str, options: &S3Options, credentials: &Credentials) -> Result<AmazonS3, String> {
         // The call fails if the process has a provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let is_plain = options.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
-        let client = ClientOptions::new().with_allow_http(is_plain).with_timeout(self.timeout);
-        let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: self.timeout / 2, ..Default::default() };
-        let mut s3 = AmazonS3Builder::new().with_bucket_name(bucket).with_client_options(client).with_retry(retry);
+        let needs_tls = !is_plain || matches!(credentials, Credentials::WebIdentity { .. });
+        let client = ClientOptions::new().with_allow_http(is_plain).with_no_system_certificates(!needs_tls);
+        let connector = RetryingConnector { purpose: self.purpose, timeout: self.timeout };
+        let mut s3 = AmazonS3Builder::new()
+            .with_bucket_name(bucket)
+            .with_client_options(client.with_timeout(self.timeout))
+            .with_http_connector(connector)
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+            .with_disable_bulk_delete(options.deletes_singly);
         if let Some(endpoint) = &options.endpoint {
             s3 = s3.with_endpoint(endpoint);
         }
         if let Some(region) = &options.region {
             s3 = s3.with_region(region);
         }
-        let mut secrets = Vec::new();
-        if let Some(Credentials::Keys { id, secret }) = &options.credentials {
-            s3 = s3.with_access_key_id(id).with_secret_access_key(secret);
-            secrets = vec![secret.clone(), id.clone()];
+        if options.sends_checksums {
+            s3 = s3.with_checksum_algorithm(Checksum::SHA256);
         }
-        let objects = PrefixStore::new(s3.build().map_err(|error| error.to_string())?, prefix.clone());
-        Ok(Store { secrets: secrets.into(), ..Store::on(Arc::new(objects), &self.url, self.timeout) })
+        credentials.apply(s3, connector).map_err(|error| explain(&*error))?.build().map_err(|error| explain(&error))
+    }
+
+    /// Buckets on two servers may have the same name.
+    fn address(&self) -> (&str, Option<&str>) {
+        match &self.backend {
+            Backend::Folder(_) => (&self.url, None),
+            Backend::S3 { options, .. } => (&self.url, options.endpoint.as_deref()),
+        }
     }
 }
 
@@ -155,32 +195,22 @@ impl Backend {
         if bucket.is_empty() || !bucket.chars().all(is_name) || prefix.contains(['?', '@']) {
             return Err("expected s3://bucket/prefix, without credentials or parameters".to_owned());
         }
-        // Without keys the client would ask the metadata service by itself.
-        match &options.credentials {
-            Some(Credentials::Keys { id, secret }) if !id.is_empty() && !secret.is_empty() => {}
-            Some(Credentials::Instance) => {}
-            _ => return Err("S3 needs s3.access_key_id and s3.secret_access_key, or s3.instance_role".to_owned()),
+        if options.credentials.as_ref().is_none_or(|credentials| credentials.secrets().iter().any(String::is_empty)) {
+            return Err("S3 needs s3.access_key_id and s3.secret_access_key, s3.credentials_file or s3.role".to_owned());
         }
-        let is_address = |endpoint: &str| {
-            reqwest::Url::parse(endpoint).is_ok_and(|url| ["http", "https"].contains(&url.scheme()))
-                && !endpoint.contains(['?', '@', ' '])
-        };
-        if !options.endpoint.as_deref().is_none_or(is_address) {
-            return Err("s3.endpoint must be http://host:port or https://host:port, without credentials".to_owned());
+        if !options.endpoint.as_deref().is_none_or(is_endpoint) {
+            return Err("its endpoint must be http://host:port or https://host:port, without credentials".to_owned());
         }
         if !options.region.as_deref().is_none_or(|region| region.chars().all(is_name)) {
-            return Err("s3.region must be a name like eu-central-1".to_owned());
+            return Err("its region must be a name like eu-central-1".to_owned());
         }
         let prefix = Path::parse(prefix).map_err(|_| "the prefix has an empty part or a forbidden letter")?;
-        Ok(Self::S3 { bucket: bucket.to_owned(), prefix, options: options.clone() })
+        Ok(Self::S3 { bucket: bucket.to_owned(), prefix, options: Box::new(options.clone()) })
     }
 }
 
-impl fmt::Debug for Credentials {
+impl fmt::Debug for Location {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            Self::Keys { .. } => "Keys",
-            Self::Instance => "Instance",
-        })
+        out.debug_struct("Location").field("backend", &self.backend).field("keys", &self.keys).finish_non_exhaustive()
     }
 }

@@ -1,19 +1,20 @@
 //! Objects. Each has a random name that is never used twice, so no write replaces anything (R36).
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures::future::try_join;
-use meridian_proto::sqlstate::IO_ERROR;
+use meridian_proto::sqlstate::{IO_ERROR, UNDEFINED_FILE};
 use meridian_proto::wire::StoredObject;
 use meridian_proto::{ClusterId, Refusal};
 use object_store::path::Path;
-use object_store::{MultipartUpload, ObjectStoreExt};
+use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
 use ring::digest::{Context, SHA256};
 use ring::rand::{SecureRandom, SystemRandom};
 
+use crate::encryption::{blocks_around, encrypted_bytes};
 use crate::store::{Store, failure};
 
 /// Bytes of one request. S3 takes 10,000 parts of at least 5 MiB, which makes 80 GiB an object.
@@ -21,7 +22,7 @@ const PART_BYTES: usize = 8 << 20;
 /// The same for a read in a folder, and for a write on a shared disk. Requests are cheap there, and small parts reuse
 /// memory that the processor has cached.
 const FILE_PART_BYTES: usize = 1 << 20;
-const NAME_BYTES: usize = 16;
+pub(crate) const NAME_BYTES: usize = 16;
 
 /// An object that is being written. It does not exist before [`Upload::finish`].
 pub struct Upload {
@@ -43,23 +44,16 @@ pub struct Download {
     position: u64,
 }
 
-/// The sizes of the objects that a store has.
-pub struct Inventory {
-    cluster: ClusterId,
-    pub(crate) sizes: HashMap<Path, u64>,
-}
-
 impl Store {
     /// Begins an object of the backup with this number.
     pub fn upload(&self, cluster: ClusterId, number: u64) -> Result<Upload, Refusal> {
-        let mut name = vec![0; NAME_BYTES];
-        SystemRandom::new().fill(&mut name).map_err(|_| failure(IO_ERROR, "no random numbers".to_owned()))?;
-        let object = StoredObject { number, name, ..StoredObject::default() };
+        let object = StoredObject { number, name: random_name()?, ..StoredObject::default() };
         Ok(self.upload_to(path_of(cluster, &object), object))
     }
 
     pub(crate) fn upload_to(&self, path: Path, object: StoredObject) -> Upload {
         let (store, digest) = (self.clone(), Context::new(&SHA256));
+        let object = StoredObject { key_id: self.key_id(), ..object };
         Upload { store, path, object, digest, waiting: Vec::new(), waiting_bytes: 0, parts: None }
     }
 
@@ -71,8 +65,11 @@ impl Store {
 
     #[must_use]
     pub fn download(&self, cluster: ClusterId, object: &StoredObject) -> Download {
-        let (path, digest) = (path_of(cluster, object), Context::new(&SHA256));
-        Download { store: self.clone(), path, object: object.clone(), digest, position: 0 }
+        self.download_from(path_of(cluster, object), object)
+    }
+
+    pub(crate) fn download_from(&self, path: Path, object: &StoredObject) -> Download {
+        Download { store: self.clone(), path, object: object.clone(), digest: Context::new(&SHA256), position: 0 }
     }
 
     pub async fn read(&self, cluster: ClusterId, object: &StoredObject) -> Result<Vec<u8>, Refusal> {
@@ -81,30 +78,6 @@ impl Store {
             bytes.extend_from_slice(&part);
         }
         Ok(bytes)
-    }
-
-    pub async fn inventory(&self, cluster: ClusterId) -> Result<Inventory, Refusal> {
-        let mut sizes = HashMap::new();
-        self.list(&objects_path(cluster), |object| sizes.extend([(object.location, object.size)])).await?;
-        Ok(Inventory { cluster, sizes })
-    }
-}
-
-impl Inventory {
-    #[must_use]
-    pub fn has(&self, object: &StoredObject) -> bool {
-        self.sizes.get(&path_of(self.cluster, object)) == Some(&object.bytes)
-    }
-
-    /// Says what is wrong with an object, if it is missing or has another size.
-    #[must_use]
-    pub fn flaw(&self, object: &StoredObject) -> Option<String> {
-        let path = path_of(self.cluster, object);
-        match self.sizes.get(&path) {
-            None => Some(format!("{path} is missing")),
-            Some(size) if *size != object.bytes => Some(format!("{path} has {size} bytes, not {}", object.bytes)),
-            Some(_) => None,
-        }
     }
 }
 
@@ -126,21 +99,19 @@ impl Upload {
     pub async fn finish(mut self) -> Result<StoredObject, Refusal> {
         if self.parts.is_some() || self.store.shared_disk.is_some() {
             self.send_part().await?;
-        }
-        let (waiting, store, path) = (self.take_waiting(), &self.store, &self.path);
-        match &mut self.parts {
-            Some(parts) => drop(store.request("write", path, parts.complete()).await?),
-            None => {
-                let written = store.request("write", path, store.objects.put(path, waiting.iter().cloned().collect()));
-                try_join(written, hash(&mut self.digest, waiting)).await?;
-            }
+            self.complete_parts().await?;
+        } else {
+            let (plain, payload) = self.take_waiting().await?;
+            let written = self.store.request("write", &self.path, self.store.objects.put(&self.path, payload));
+            try_join(written, hash(&mut self.digest, plain)).await?;
         }
         self.parts = None;
         Ok(StoredObject { sha256: self.digest.clone().finish().as_ref().to_vec(), ..self.object.clone() })
     }
 
     async fn send_part(&mut self) -> Result<(), Refusal> {
-        let (waiting, store, path) = (self.take_waiting(), &self.store, &self.path);
+        let (plain, payload) = self.take_waiting().await?;
+        let (store, path) = (&self.store, &self.path);
         let parts = match &mut self.parts {
             Some(parts) => parts,
             none => none.insert(match &store.shared_disk {
@@ -148,13 +119,36 @@ impl Upload {
                 None => store.request("write", path, store.objects.put_multipart(path)).await?,
             }),
         };
-        let written = store.request("write", path, parts.put_part(waiting.iter().cloned().collect()));
-        try_join(written, hash(&mut self.digest, waiting)).await.map(drop)
+        let written = store.request("write", path, parts.put_part(payload));
+        try_join(written, hash(&mut self.digest, plain)).await.map(drop)
     }
 
-    fn take_waiting(&mut self) -> Vec<Bytes> {
+    async fn complete_parts(&mut self) -> Result<(), Refusal> {
+        let (Some(parts), store, path) = (&mut self.parts, &self.store, &self.path) else { return Ok(()) };
+        match store.request("write", path, parts.complete()).await {
+            // S3 no longer knows an upload that an earlier attempt has completed.
+            Err(refusal) if refusal.sqlstate() == UNDEFINED_FILE && store.folder.is_none() => {
+                let found = store.request("write", path, store.objects.head(path)).await?;
+                if found.size == stored_bytes(&self.object) { Ok(()) } else { Err(refusal) }
+            }
+            completed => completed.map(drop),
+        }
+    }
+
+    /// The waiting bytes as they were given, and as they are stored.
+    async fn take_waiting(&mut self) -> Result<(Vec<Bytes>, PutPayload), Refusal> {
+        let (position, plain) = (self.object.bytes, std::mem::take(&mut self.waiting));
         self.object.bytes += std::mem::take(&mut self.waiting_bytes) as u64;
-        std::mem::take(&mut self.waiting)
+        // The name is the salt of the object's key.
+        if self.object.key_id != 0 && self.object.name.is_empty() {
+            self.object.name = random_name()?;
+        }
+        let parts = plain.clone();
+        let payload = match self.store.file_key(&self.path, self.object.key_id, &self.object.name)? {
+            Some(key) => PutPayload::from(compute(move || key.encrypt(position, &parts.concat())).await?),
+            None => parts.into_iter().collect(),
+        };
+        Ok((plain, payload))
     }
 }
 
@@ -185,29 +179,65 @@ impl Download {
 
     /// Some bytes, for a caller that has checksums of its own.
     pub async fn unchecked(&self, range: Range<u64>) -> Result<Bytes, Refusal> {
+        let Some(key) = self.store.file_key(&self.path, self.object.key_id, &self.object.name)? else {
+            return self.stored_range(range).await;
+        };
+        let Range { start, end } = blocks_around(&range, self.object.bytes);
+        let encrypted = self.stored_range(encrypted_bytes(start)..encrypted_bytes(end)).await?;
+        let plain = compute(move || key.decrypt(start, &encrypted)).await?;
+        let plain = plain.ok_or_else(|| self.store.damage(&self.path, "it cannot be decrypted"))?;
+        Ok(Bytes::from(plain).slice((range.start - start) as usize..(range.end.min(end) - start) as usize))
+    }
+
+    /// Reads the rest of the object only to check it.
+    pub async fn verify(mut self) -> Result<(), Refusal> {
+        while self.next().await?.is_some() {}
+        Ok(())
+    }
+
+    async fn stored_range(&self, range: Range<u64>) -> Result<Bytes, Refusal> {
+        let started = Instant::now();
         let (store, path) = (&self.store, &self.path);
         let read = store.request("read", path, store.objects.get_range(path, range.clone())).await;
-        if read.as_ref().is_ok_and(|bytes| bytes.len() as u64 == range.end - range.start) {
+        // A store that has used up the time of one request would use up that of the next.
+        let is_down = read.is_err() && started.elapsed() > store.timeout / 2;
+        if is_down || read.as_ref().is_ok_and(|bytes| bytes.len() as u64 == range.end - range.start) {
             return read;
         }
         match store.request("read", path, store.objects.head(path)).await?.size {
-            size if size != self.object.bytes => {
-                Err(store.damage(path, &format!("it has {size} bytes, not {}", self.object.bytes)))
+            size if size != stored_bytes(&self.object) => {
+                Err(store.damage(path, &format!("it has {size} bytes, not {}", stored_bytes(&self.object))))
             }
             _ => read.and_then(|_| Err(store.damage(path, "a read gave another number of bytes"))),
         }
     }
 }
 
-/// A part takes milliseconds, for which the runtime's thread would delay statements and heartbeats.
 async fn hash(digest: &mut Context, parts: Vec<Bytes>) -> Result<(), Refusal> {
     let mut next = digest.clone();
-    let hashed = tokio::task::spawn_blocking(move || {
+    let hashed = compute(move || {
         parts.iter().for_each(|part| next.update(part));
         next
     });
-    *digest = hashed.await.map_err(|_| Refusal::Unavailable("the node is stopping".to_owned()))?;
+    *digest = hashed.await?;
     Ok(())
+}
+
+/// A part takes milliseconds, for which the runtime's thread would delay statements and heartbeats.
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| Refusal::Unavailable("the node is stopping".to_owned()))
+}
+
+/// The size of the object's file.
+#[must_use]
+pub fn stored_bytes(object: &StoredObject) -> u64 {
+    if object.key_id == 0 { object.bytes } else { encrypted_bytes(object.bytes) }
+}
+
+pub(crate) fn random_name() -> Result<Vec<u8>, Refusal> {
+    let mut name = vec![0; NAME_BYTES];
+    SystemRandom::new().fill(&mut name).map_err(|_| failure(IO_ERROR, "no random numbers".to_owned()))?;
+    Ok(name)
 }
 
 pub(crate) fn objects_path(cluster: ClusterId) -> Path {

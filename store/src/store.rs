@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use meridian_proto::Refusal;
-use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, IO_ERROR, UNDEFINED_FILE};
+use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, IO_ERROR, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_FILE};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 
+use crate::counters::{Purpose, RequestEvent};
+use crate::encryption::{FileKey, KeyRing};
 use crate::shared_disk::{IsBusy, SharedDisk};
 
 /// Cheap to clone.
@@ -25,13 +27,24 @@ pub struct Store {
     /// Texts that no message may contain. S3 repeats the key's id in some of its errors.
     pub(crate) secrets: Arc<[String]>,
     pub(crate) timeout: Duration,
+    pub(crate) purpose: Purpose,
+    pub(crate) keys: KeyRing,
 }
 
 impl Store {
     /// A store on any backend, such as a faulty one of a test.
     #[must_use]
     pub fn on(objects: Arc<dyn ObjectStore>, url: &str, timeout: Duration) -> Self {
-        Self { objects, url: url.into(), folder: None, shared_disk: None, secrets: Arc::default(), timeout }
+        Self {
+            objects,
+            url: url.into(),
+            folder: None,
+            shared_disk: None,
+            secrets: Arc::default(),
+            timeout,
+            purpose: Purpose::Backup,
+            keys: KeyRing::default(),
+        }
     }
 
     /// Makes uploads give way to commits, if the store is a folder on the same disk as `own`.
@@ -48,6 +61,31 @@ impl Store {
         &self.url
     }
 
+    /// The key that new files are encrypted with; 0: none.
+    #[must_use]
+    pub fn key_id(&self) -> u64 {
+        self.keys.current_id()
+    }
+
+    /// Rejects work for an access node that encrypts differently, before any row is written.
+    pub fn check_key_id(&self, expected: u64) -> Result<(), Refusal> {
+        let tell = |id: u64| if id == 0 { "no key".to_owned() } else { format!("key {id:016x}") };
+        if self.key_id() == expected {
+            return Ok(());
+        }
+        let message = format!("it encrypts with {}, and the access node with {}", tell(self.key_id()), tell(expected));
+        Err(wrong_key(message, "Give every node the same backup.key_file.".to_owned()))
+    }
+
+    /// `None` for the key id 0, which stands for a file that is not encrypted.
+    pub(crate) fn file_key(&self, path: &Path, key_id: u64, salt: &[u8]) -> Result<Option<FileKey>, Refusal> {
+        let missing = || {
+            let message = format!("{}/{path} is encrypted with key {key_id:016x}, which this node lacks", self.url);
+            wrong_key(message, format!("Add the key to {}.key_file on every node.", self.purpose.name()))
+        };
+        (key_id != 0).then(|| self.keys.derive(key_id, salt, path.as_ref()).ok_or_else(missing)).transpose()
+    }
+
     /// Runs one request. `verb` says what is done with the path.
     pub(crate) async fn request<T>(
         &self,
@@ -60,6 +98,9 @@ impl Store {
             Ok(Err(error)) => (sqlstate_of(&error), self.without_secrets(explain(&error))),
             Err(_) => (IO_ERROR, format!("no answer within {} s", self.timeout.as_secs_f32())),
         };
+        if sqlstate != UNDEFINED_FILE {
+            self.purpose.note(RequestEvent::Failure);
+        }
         Err(failure(sqlstate, format!("could not {verb} {}/{path}: {reason}", self.url)))
     }
 
@@ -99,8 +140,12 @@ pub(crate) fn failure(sqlstate: &str, message: String) -> Refusal {
     Refusal::Statement { sqlstate: sqlstate.to_owned(), message }
 }
 
-fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
-    std::iter::successors(Some(error as &dyn Error), |error| (*error).source())
+fn wrong_key(message: String, hint: String) -> Refusal {
+    Refusal::Catalog { sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(), message, hint: Some(hint) }
+}
+
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |error| (*error).source())
 }
 
 fn sqlstate_of(error: &object_store::Error) -> &'static str {
@@ -114,8 +159,8 @@ fn sqlstate_of(error: &object_store::Error) -> &'static str {
 }
 
 /// The error with its deepest cause, which an HTTP client leaves out of its own text.
-fn explain(error: &object_store::Error) -> String {
-    if let object_store::Error::NotFound { .. } = error {
+pub(crate) fn explain(error: &(dyn Error + 'static)) -> String {
+    if let Some(object_store::Error::NotFound { .. }) = error.downcast_ref() {
         return "it does not exist".to_owned();
     }
     let (text, cause) = (error.to_string(), causes(error).last().map(ToString::to_string).unwrap_or_default());

@@ -15,6 +15,7 @@ use meridian_proto::{ChunkId, ClusterId, Refusal, SegmentId};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 
+use crate::counters::RequestEvent;
 use crate::objects::Upload;
 use crate::store::{Store, failure};
 
@@ -120,6 +121,7 @@ impl Store {
     }
 
     fn no_folder(&self, cluster: ClusterId) -> Refusal {
+        self.purpose.note(RequestEvent::Failure);
         failure(IO_ERROR, format!("{} has no folder {}", self.url, root(cluster)))
     }
 }

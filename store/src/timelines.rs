@@ -20,7 +20,7 @@ struct Announcement {
 impl Store {
     /// Tells the cluster's copies that this timeline needs its objects.
     pub async fn announce(&self, cluster: ClusterId, timeline: &CatalogTimeline) -> Result<(), Refusal> {
-        self.write_framed(&path_of(cluster, timeline.tip()), &wire::CatalogTimeline::from(timeline)).await
+        self.write_unencrypted(&path_of(cluster, timeline.tip()), &wire::CatalogTimeline::from(timeline)).await
     }
 
     /// Reads the other timelines, and deletes outdated announcements of the own one. `confirmed` is awaited after the

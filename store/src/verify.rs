@@ -1,9 +1,9 @@
 //! Checks that a backup is whole, without a cluster.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_proto::Refusal;
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::wire::StoredObject;
+use meridian_proto::{ClusterId, Refusal};
 
 use crate::backups::{Backup, objects_of};
 use crate::store::Store;
@@ -42,15 +42,17 @@ impl Store {
         stream::iter(checks).buffered(READS_MAX).try_concat().await
     }
 
+    /// A failed read counts against the object only while the store gives the backup's contents.
     async fn damage_of(&self, backup: &Backup, object: &StoredObject) -> Result<Option<String>, Refusal> {
-        let mut download = self.download(backup.cluster, object);
-        loop {
-            match download.next().await {
-                Ok(Some(_)) => {}
-                Ok(None) => return Ok(None),
-                Err(refusal) if refusal.sqlstate() == DATA_CORRUPTED => return Ok(Some(refusal.to_string())),
-                Err(refusal) => return Err(refusal),
-            }
+        let Err(refusal) = self.download(backup.cluster, object).verify().await else { return Ok(None) };
+        if refusal.sqlstate() != DATA_CORRUPTED {
+            self.probe(backup.cluster, &backup.descriptor.contents.clone().unwrap_or_default()).await?;
         }
+        Ok(Some(refusal.to_string()))
+    }
+
+    /// Reads the first byte of an object. A listing also shows objects that S3 has archived and no longer gives out.
+    pub async fn probe(&self, cluster: ClusterId, object: &StoredObject) -> Result<(), Refusal> {
+        self.download(cluster, object).unchecked(0..1).await.map(drop)
     }
 }

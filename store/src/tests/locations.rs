@@ -6,7 +6,8 @@ use super::faulty::TIMEOUT;
 use crate::{Credentials, Location, S3Options};
 
 fn with_keys() -> S3Options {
-    let credentials = Credentials::Keys { id: "AKIATEST".to_owned(), secret: "hunter2".to_owned() };
+    let credentials =
+        Credentials::Keys { id: "AKIATEST".to_owned(), secret: "hunter2".to_owned(), session_token: None };
     S3Options { credentials: Some(credentials), ..S3Options::default() }
 }
 
@@ -38,7 +39,7 @@ fn s3_needs_credentials_and_a_plain_endpoint() {
     check("s3://bucket", &at("http://AKIATEST:hunter2@127.0.0.1:9000"), false);
     check("s3://bucket", &S3Options { region: Some("eu/central".to_owned()), ..with_keys() }, false);
     check("s3://bucket", &S3Options::default(), false);
-    let without_id = Credentials::Keys { id: String::new(), secret: "hunter2".to_owned() };
+    let without_id = Credentials::Keys { id: String::new(), secret: "hunter2".to_owned(), session_token: None };
     check("s3://bucket", &S3Options { credentials: Some(without_id), ..S3Options::default() }, false);
 }
 
