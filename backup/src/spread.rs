@@ -177,7 +177,7 @@ impl<'a> Spread<'a> {
 /// The reports of one node. They end with an error when the node fails, since a hung one closes no connection.
 fn call(cluster: &Cluster, node: NodeId, request: Request) -> BoxStream<'static, Result<wire::ImageReport, Refusal>> {
     let (channel, mut views) =
-        (cluster.address_of(node).map(|of| cluster.channels.channel(&of)), cluster.catalog.subscribe());
+        (cluster.address_of(node).map(|of| cluster.channels.node_channel(node, &of)), cluster.catalog.subscribe());
     let reports = stream::once(async move {
         let mut client = ImagesClient::new(channel?).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let answer = match request {

@@ -170,6 +170,7 @@ impl Group {
         let published = machine.published();
         let expelled = Expelled::default();
         let node = options.start.node;
+        options.channels.own_nodes().add(options.cluster, node);
         let is_resting = Arc::<AtomicBool>::default();
         let network = Network {
             cluster: options.cluster,

@@ -9,15 +9,17 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hyper_util::rt::TokioIo;
+use meridian_proto::NodeId;
 use tokio::io::DuplexStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::Stream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
+use super::addressee::{Addressee, NodeChannel, OwnNodes};
 use super::credentials::Credentials;
 use super::local::{LocalDataNode, LocalMember, WeakDataNode, WeakMember};
 
@@ -43,6 +45,8 @@ const DUPLEX_BYTES: usize = 1 << 20;
 /// In-process connections waiting to be accepted.
 const LOCAL_BACKLOG: usize = 16;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Least age of a connection that is replaced, so that a wrong address costs one handshake a second.
+const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// A pool of channels, shared by all clones. Channels connect when first used and reconnect by themselves.
@@ -50,6 +54,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 pub struct Channels {
     pool: Arc<Mutex<Pool>>,
     wide_windows: Arc<Semaphore>,
+    own_nodes: Arc<OwnNodes>,
     /// `None`: connections are not encrypted.
     credentials: Option<Arc<Credentials>>,
 }
@@ -66,21 +71,32 @@ pub enum Traffic {
 
 /// A channel for one scan. Dropping it frees its window.
 pub struct ScanChannel {
-    pub channel: Channel,
+    pub channel: NodeChannel,
     pub window: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Default)]
 struct Pool {
-    open: HashMap<(String, Traffic), Channel>,
+    by_address: HashMap<String, Connection>,
+    by_node: HashMap<(NodeId, String, Traffic), (Connection, Arc<Addressee>)>,
     local: HashMap<String, mpsc::Sender<DuplexStream>>,
     data_nodes: HashMap<String, WeakDataNode>,
     members: HashMap<String, WeakMember>,
 }
 
+struct Connection {
+    channel: Channel,
+    opened_at: Instant,
+}
+
 impl Default for Channels {
     fn default() -> Self {
-        Self { pool: Arc::default(), wide_windows: Arc::new(Semaphore::new(WIDE_WINDOWS_MAX)), credentials: None }
+        Self {
+            pool: Arc::default(),
+            wide_windows: Arc::new(Semaphore::new(WIDE_WINDOWS_MAX)),
+            own_nodes: Arc::default(),
+            credentials: None,
+        }
     }
 }
 
@@ -101,36 +117,64 @@ impl Channels {
         self.credentials.clone()
     }
 
-    /// The channel for calls to the node at `address` (`host:port`).
+    /// The nodes of this process, for which its server takes calls.
+    #[must_use]
+    pub fn own_nodes(&self) -> &Arc<OwnNodes> {
+        &self.own_nodes
+    }
+
+    /// The channel for calls to whichever node is at `address` (`host:port`).
     ///
     /// An invalid address gives a channel whose calls fail.
     #[must_use]
     pub fn channel(&self, address: &str) -> Channel {
-        self.open(address, Traffic::Calls)
+        let Pool { by_address, local, .. } = &mut *self.pool();
+        let dial = || self.dial(local.get(address), address, Traffic::Calls);
+        by_address.entry(address.to_owned()).or_insert_with(dial).channel.clone()
     }
 
-    /// The channel for a scan at `address`, with a wide window if one is free.
+    /// Makes the next [`Self::channel`] resolve the address again. Running calls keep their connection.
+    pub fn reconnect(&self, address: &str) {
+        let mut pool = self.pool();
+        if pool.by_address.get(address).is_some_and(Connection::may_be_replaced) {
+            pool.by_address.remove(address);
+        }
+    }
+
+    /// The channel for calls to one node, which should be at `address`.
     #[must_use]
-    pub fn scan_channel(&self, address: &str) -> ScanChannel {
+    pub fn node_channel(&self, node: NodeId, address: &str) -> NodeChannel {
+        self.open(node, address, Traffic::Calls)
+    }
+
+    /// The channel for a scan at a node, with a wide window if one is free.
+    #[must_use]
+    pub fn scan_channel(&self, node: NodeId, address: &str) -> ScanChannel {
         let window = Arc::clone(&self.wide_windows).try_acquire_owned().ok();
         let traffic = if window.is_some() { Traffic::WideScans } else { Traffic::NarrowScans };
-        ScanChannel { channel: self.open(address, traffic), window }
+        ScanChannel { channel: self.open(node, address, traffic), window }
     }
 
-    /// The channel for one kind of traffic to the node at `address`.
+    /// The channel for one kind of traffic to a node. A connection that has led to another node is replaced (R52).
     #[must_use]
-    pub fn open(&self, address: &str, traffic: Traffic) -> Channel {
-        let mut pool = self.pool();
-        let key = (address.to_owned(), traffic);
-        if let Some(channel) = pool.open.get(&key) {
-            return channel.clone();
+    pub fn open(&self, node: NodeId, address: &str, traffic: Traffic) -> NodeChannel {
+        let Pool { by_node, local, .. } = &mut *self.pool();
+        let dial = || self.dial(local.get(address), address, traffic);
+        let (connection, addressee) = by_node
+            .entry((node, address.to_owned(), traffic))
+            .or_insert_with(|| (dial(), Arc::new(Addressee::new(node, address, Arc::clone(&self.own_nodes)))));
+        if addressee.is_misdirected() && connection.may_be_replaced() {
+            *connection = dial();
         }
-        let channel = match pool.local.get(address) {
+        NodeChannel::new(connection.channel.clone(), Arc::clone(addressee))
+    }
+
+    fn dial(&self, local: Option<&mpsc::Sender<DuplexStream>>, address: &str, traffic: Traffic) -> Connection {
+        let channel = match local {
             Some(accept) => connect_local(accept.clone(), traffic),
             None => connect(address, traffic, self.credentials()),
         };
-        pool.open.insert(key, channel.clone());
-        channel
+        Connection { channel, opened_at: Instant::now() }
     }
 
     fn pool(&self) -> MutexGuard<'_, Pool> {
@@ -164,9 +208,16 @@ impl Channels {
     pub fn listen_local(&self, address: &str) -> LocalListener {
         let (sender, receiver) = mpsc::channel(LOCAL_BACKLOG);
         let mut pool = self.pool();
-        pool.open.retain(|(known, _), _| known != address);
+        pool.by_address.remove(address);
+        pool.by_node.retain(|(_, known, _), _| known != address);
         pool.local.insert(address.to_owned(), sender);
         LocalListener(receiver)
+    }
+}
+
+impl Connection {
+    fn may_be_replaced(&self) -> bool {
+        self.opened_at.elapsed() >= RECONNECT_AFTER
     }
 }
 
@@ -236,11 +287,15 @@ mod tests {
     #[tokio::test]
     async fn scans_beyond_the_wide_windows_get_narrow_ones_and_none_is_refused() {
         let channels = Channels::new();
-        let mut scans: Vec<_> = (0..WIDE_WINDOWS_MAX + 10).map(|_| channels.scan_channel("127.0.0.1:1")).collect();
+        let mut scans: Vec<_> =
+            (0..WIDE_WINDOWS_MAX + 10).map(|_| channels.scan_channel(NodeId(1), "127.0.0.1:1")).collect();
         assert_eq!(scans.iter().filter(|scan| scan.window.is_some()).count(), WIDE_WINDOWS_MAX);
         assert!(scans.pop().is_some_and(|scan| scan.window.is_none()));
         scans.remove(0);
-        assert!(channels.scan_channel("127.0.0.1:1").window.is_some(), "a scan that ended gives its window back");
-        assert_eq!(channels.pool().open.len(), 2, "one connection for each width");
+        assert!(
+            channels.scan_channel(NodeId(1), "127.0.0.1:1").window.is_some(),
+            "a scan that ended gives its window back"
+        );
+        assert_eq!(channels.pool().by_node.len(), 2, "one connection for each width");
     }
 }

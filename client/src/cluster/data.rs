@@ -16,10 +16,10 @@ use meridian_proto::wire::data_node_client::DataNodeClient;
 use meridian_proto::{NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{ConnectError, Response, Status, Streaming};
 
 use super::Cluster;
+use super::addressee::NodeChannel;
 use super::channel::{MESSAGE_BYTES_MAX, ScanChannel};
 use super::local::LocalDataNode;
 use super::view::CatalogView;
@@ -283,7 +283,7 @@ impl Cluster {
         request: wire::ScanRequest,
     ) -> BoxFuture<'_, Result<WireRows, Refusal>> {
         Box::pin(async move {
-            let ScanChannel { channel, window } = self.channels.scan_channel(&self.address_of(node)?);
+            let ScanChannel { channel, window } = self.channels.scan_channel(node, &self.address_of(node)?);
             let mut client = client_over(channel);
             let messages = self.unless_down(node, client.scan(request)).await?.into_inner();
             Ok(WireRows { messages, _window: window })
@@ -352,8 +352,8 @@ impl Cluster {
         self.channels.data_node(&self.catalog.current().node(node)?.address)
     }
 
-    fn data_node(&self, node: NodeId) -> Result<DataNodeClient<Channel>, Refusal> {
-        Ok(client_over(self.channels.channel(&self.address_of(node)?)))
+    fn data_node(&self, node: NodeId) -> Result<DataNodeClient<NodeChannel>, Refusal> {
+        Ok(client_over(self.channels.node_channel(node, &self.address_of(node)?)))
     }
 
     pub fn address_of(&self, node: NodeId) -> Result<String, Refusal> {
@@ -444,7 +444,7 @@ impl Cluster {
     }
 }
 
-fn client_over(channel: Channel) -> DataNodeClient<Channel> {
+fn client_over(channel: NodeChannel) -> DataNodeClient<NodeChannel> {
     DataNodeClient::new(channel)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)

@@ -438,8 +438,9 @@ impl MetaClient {
         members.addresses.get(index).cloned()
     }
 
-    /// Forgets the leader if it is still `address`.
+    /// Forgets the leader if it is still `address`. The connection may have led to another node (R52).
     pub fn forget_leader(&self, address: &str) {
+        self.inner.channels.reconnect(address);
         let mut members = self.members();
         if members.leader.as_deref() == Some(address) {
             members.leader = None;

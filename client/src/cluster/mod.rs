@@ -11,6 +11,7 @@ pub mod watched;
 pub mod credentials;
 
 pub mod local;
+pub mod addressee;
 pub mod channel;
 pub mod coordinator;
 pub mod view;
@@ -33,6 +34,7 @@ use std::sync::Arc;
 use meridian_proto::{DatabaseId, Refusal};
 use tokio::time::Instant;
 
+pub use addressee::NodeChannel;
 pub use channel::{Channels, LocalListener};
 pub use data::SendError;
 pub use local::{Fragment, LocalDataNode, LocalMember, PlanObject, ScanPart, ScanParts};

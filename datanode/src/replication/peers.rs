@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use meridian_client::cluster::channel::{MESSAGE_BYTES_MAX, Traffic};
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_client::cluster::{CatalogView, Cluster, NodeChannel};
 use meridian_proto::wire::replication_client::ReplicationClient;
 use meridian_proto::{CatalogVersion, ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::sync::watch;
-use tonic::transport::Channel;
 
 use crate::replica_roles::ReplicaRoles;
 use crate::request::check_wire_version;
@@ -37,8 +36,8 @@ impl Peers {
         self.cluster.catalog.current()
     }
 
-    pub fn client(&self, to: NodeId, traffic: Traffic) -> Result<ReplicationClient<Channel>, Refusal> {
-        let channel = self.cluster.channels.open(&self.cluster.address_of(to)?, traffic);
+    pub fn client(&self, to: NodeId, traffic: Traffic) -> Result<ReplicationClient<NodeChannel>, Refusal> {
+        let channel = self.cluster.channels.open(to, &self.cluster.address_of(to)?, traffic);
         Ok(ReplicationClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 

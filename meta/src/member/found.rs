@@ -112,6 +112,7 @@ impl Shared {
             zone: String::new(),
             release: Some(Release::own().clone().into()),
         };
+        self.options.channels.reconnect(address);
         let mut client = WireClient::new(self.options.channels.channel(address));
         match tokio::time::timeout(ASK_TIMEOUT, client.join(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use meridian_client::cluster::{Channels, MetaClient};
+use meridian_client::cluster::{Channels, MetaClient, NodeChannel};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::release::Release;
@@ -160,7 +160,7 @@ impl Reporter {
                 && leader != self.group.node()
                 && let Some(address) = self.group.address_of(leader)
             {
-                self.report_to(leader, WireClient::new(self.channels.channel(&address))).await;
+                self.report_to(leader, WireClient::new(self.channels.node_channel(leader, &address))).await;
             }
             tokio::time::sleep(self.heartbeat).await;
         }
@@ -201,7 +201,7 @@ impl Reporter {
 
     /// Sends heartbeats to one leader until it no longer leads. A node that was removed gets no log any more, but
     /// learns of its removal from these answers.
-    async fn report_to(&self, leader: NodeId, mut client: WireClient<tonic::transport::Channel>) {
+    async fn report_to(&self, leader: NodeId, mut client: WireClient<NodeChannel>) {
         let (sender, receiver) = mpsc::channel(1);
         // The channel is empty and has room for one report.
         let _ = sender.try_send(self.report());
@@ -242,6 +242,7 @@ impl Discovery {
             let mut asked = 0;
             while let Some(peer) = addresses.get(asked).cloned() {
                 asked += 1;
+                self.options.channels.reconnect(&peer);
                 let mut client = WireClient::new(self.options.channels.channel(&peer));
                 let answer = tokio::time::timeout(ANNOUNCE_TIMEOUT, client.status(self.question())).await;
                 let Ok(Ok(status)) = answer else { continue };

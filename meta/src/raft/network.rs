@@ -106,8 +106,8 @@ impl Peer {
 
     async fn send(&self, kind: u32, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, tonic::Status> {
         let address = self.network.book.get(self.node).unwrap_or_else(|| self.address.clone());
-        let mut client =
-            WireClient::new(self.network.channels.channel(&address)).max_encoding_message_size(CATALOG_BYTES_MAX);
+        let mut client = WireClient::new(self.network.channels.node_channel(NodeId(self.node), &address))
+            .max_encoding_message_size(CATALOG_BYTES_MAX);
         let cluster_id = self.network.cluster.to_string();
         let request = wire::RaftRequest { wire_version: WIRE_VERSION, kind, body, cluster_id };
         let answer = match tokio::time::timeout(timeout, client.raft(request)).await {

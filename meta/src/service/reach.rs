@@ -68,7 +68,7 @@ impl Running {
         let Some(address) = self.address_to_call(node) else { return Reach::Fine };
         // A renewal of no transactions needs no shard, and changes nothing.
         let request = wire::RenewRequest { wire_version: WIRE_VERSION, transactions: Vec::new() };
-        let mut client = DataNodeClient::new(self.channels.channel(&address));
+        let mut client = DataNodeClient::new(self.channels.node_channel(node, &address));
         match timeout(ANSWER_WAIT, client.renew(request)).await {
             // A call within this process shows nothing about its network.
             Ok(Ok(_)) if self.channels.data_node(&address).is_some() => Reach::Fine,

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_client::cluster::{CatalogView, Cluster, NodeChannel};
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::wire::sessions_client::SessionsClient;
 use meridian_proto::wire::usage_client::UsageClient;
 use meridian_proto::{NodeId, Refusal, wire};
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 /// Longest wait for an access node's answer. The node only reads its memory.
@@ -104,8 +103,9 @@ impl Peers {
         try_join_all(self.live().into_iter().map(ask)).await.map(drop)
     }
 
-    fn usage_client(&self, node: &Node) -> UsageClient<Channel> {
-        UsageClient::new(self.cluster.channels.channel(&node.address)).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    fn usage_client(&self, node: &Node) -> UsageClient<NodeChannel> {
+        UsageClient::new(self.cluster.channels.node_channel(node.id, &node.address))
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The access nodes that do not count as dead.
@@ -115,8 +115,9 @@ impl Peers {
         nodes
     }
 
-    fn client(&self, node: &Node) -> SessionsClient<Channel> {
-        SessionsClient::new(self.cluster.channels.channel(&node.address)).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    fn client(&self, node: &Node) -> SessionsClient<NodeChannel> {
+        SessionsClient::new(self.cluster.channels.node_channel(node.id, &node.address))
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 }
 

@@ -21,6 +21,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Joins the cluster and starts the data node.
 pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
     let (cluster_id, id) = join(node, &cluster).await?;
+    node.channels.own_nodes().add(cluster_id, id);
     let options = DataNodeOptions {
         directory: node.folder.data(),
         address: node.addresses.cluster_advertised.clone(),

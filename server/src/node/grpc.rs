@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use meridian_client::cluster::LocalListener;
+use meridian_client::cluster::addressee::OwnNodes;
 use meridian_client::cluster::channel::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX};
 use meridian_client::cluster::credentials::Credentials;
 use meridian_client::cluster::subject::Subject;
@@ -40,10 +41,17 @@ type Handler = Arc<dyn Fn(http::Request<Body>) -> Answer + Send + Sync>;
 
 /// The services of a node, selected by the request's path. The port is open before they are added. Until then their
 /// requests are refused.
-#[derive(Clone, Default)]
-pub struct Services(Arc<RwLock<Vec<(&'static str, Handler)>>>);
+#[derive(Clone)]
+pub struct Services {
+    handlers: Arc<RwLock<Vec<(&'static str, Handler)>>>,
+    own_nodes: Arc<OwnNodes>,
+}
 
 impl Services {
+    pub fn new(own_nodes: Arc<OwnNodes>) -> Self {
+        Self { handlers: Arc::default(), own_nodes }
+    }
+
     /// Adds `service`, which answers from now on.
     pub fn add<S>(&self, service: S)
     where
@@ -53,11 +61,11 @@ impl Services {
     {
         // tonic's services are always ready, so `poll_ready` is not needed.
         let handler: Handler = Arc::new(move |request| Box::pin(service.clone().call(request)));
-        self.0.write().unwrap_or_else(PoisonError::into_inner).push((S::NAME, handler));
+        self.handlers.write().unwrap_or_else(PoisonError::into_inner).push((S::NAME, handler));
     }
 
     fn find(&self, name: &str) -> Option<Handler> {
-        let services = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let services = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
         services.iter().find(|(own, _)| *own == name).map(|(_, handler)| Arc::clone(handler))
     }
 }
@@ -72,6 +80,9 @@ impl Service<http::Request<Body>> for Services {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Answer {
+        if let Some(rejection) = self.own_nodes.rejection(request.headers()) {
+            return Box::pin(std::future::ready(Ok(rejection)));
+        }
         // `/meridian.v1.Meta/Propose`
         let name = request.uri().path().split('/').nth(1).unwrap_or_default();
         match self.find(name) {
