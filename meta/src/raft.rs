@@ -182,6 +182,7 @@ impl Group {
             expelled: expelled.clone(),
             is_resting: Arc::clone(&is_resting),
             invited_term: Arc::default(),
+            unreachable: Arc::default(),
         };
         resign(&opened.store, node).await?;
         let storage = RaftStorage(opened.store.clone());
@@ -385,6 +386,23 @@ impl Group {
         while self.leadership() == known {
             if metrics.changed().await.is_err() {
                 std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Logs each change of the leader, for as long as the member runs.
+    pub async fn log_leaders(self) {
+        let (mut metrics, mut known) = (self.0.raft.metrics(), None);
+        loop {
+            let leader = metrics.borrow_and_update().current_leader;
+            match leader {
+                _ if leader == known => {}
+                Some(leader) => tracing::info!(leader, term = self.term(), "the meta group has a leader"),
+                None => tracing::info!("the meta group has no leader"),
+            }
+            known = leader;
+            if metrics.changed().await.is_err() {
+                return;
             }
         }
     }

@@ -7,7 +7,9 @@ use crate::failure::Failure;
 
 /// Starts logging for the rest of the process.
 pub fn start(config: &Config) -> Result<(), Failure> {
-    let filter = config.log_filter.parse::<EnvFilter>().map_err(Failure::usage)?;
+    // The Raft library logs each failed message, some 40 a second for a member that is down. The meta group logs the
+    // changes of state instead. A later directive for the same target replaces this one.
+    let filter = format!("openraft=off,{}", config.log_filter).parse::<EnvFilter>().map_err(Failure::usage)?;
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let started = match config.log_format {
         LogFormat::Pretty => builder.with_ansi(is_terminal()).with_target(true).try_init(),

@@ -33,7 +33,7 @@ pub fn periods() -> Vec<String> {
         "cluster.image_every=50",
         "cluster.repair_after=10s",
         "log.format=json",
-        "log.filter=info,openraft=warn,meridian_engine::shard=debug,meridian_engine::wal=debug",
+        "log.filter=info,meridian_engine::shard=debug,meridian_engine::wal=debug",
     ];
     others.map(str::to_owned).into_iter().chain([history]).collect()
 }

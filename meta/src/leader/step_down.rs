@@ -20,7 +20,7 @@ pub async fn hold(group: &Group, is_unfit: impl Fn() -> bool) {
     let lease_length = group.intervals().election_max * 2;
     let mut lease = Lease::new(lease_length, Instant::now());
     let mut handover = Handover::new(lease_length * 3);
-    let mut was_resting = false;
+    let mut logged = (true, false);
     let doubt_after = group.intervals().election_max + group.intervals().election_min;
     let (mut has_run, mut ran_at) = (group.pulse(), Instant::now());
     loop {
@@ -35,9 +35,10 @@ pub async fn hold(group: &Group, is_unfit: impl Fn() -> bool) {
         let has_lease = lease.step(silence, now);
         let hands_over = handover.step(is_unfit(), now);
         let is_resting = !has_lease || hands_over;
-        if is_resting != was_resting {
-            was_resting = is_resting;
-            warn!(is_resting, has_lease, hands_over, "the meta leader changes between work and rest");
+        // A leader without a quorum rests and resumes in turns, which is one state.
+        let has_quorum = silence.is_none_or(|silence| silence <= lease_length);
+        if std::mem::replace(&mut logged, (has_quorum, hands_over)) != (has_quorum, hands_over) {
+            warn!(has_quorum, hands_over, "the meta leader changes between work and rest");
         }
         group.set_resting(is_resting);
     }

@@ -1,8 +1,9 @@
 //! Sends messages to other members, through their `Meta.Raft`.
 
+use std::collections::BTreeSet;
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_client::cluster::Channels;
@@ -15,7 +16,7 @@ use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{AnyError, BasicNode, Snapshot, Vote};
 use tokio::sync::watch;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::TypeConfig;
 use super::addresses::AddressBook;
@@ -74,6 +75,8 @@ pub(super) struct Network {
     pub(super) is_resting: Arc<AtomicBool>,
     /// The term for which the last leader has invited this member to stand.
     pub(super) invited_term: Arc<AtomicU64>,
+    /// The members whose last message failed.
+    pub(super) unreachable: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 impl Network {
@@ -111,7 +114,10 @@ impl Peer {
         let cluster_id = self.network.cluster.to_string();
         let request = wire::RaftRequest { wire_version: WIRE_VERSION, kind, body, cluster_id };
         let answer = match tokio::time::timeout(timeout, client.raft(request)).await {
-            Ok(response) => response.map(|response| response.into_inner().body),
+            Ok(response) => {
+                self.log_change(&address, response.as_ref().err());
+                response.map(|response| response.into_inner().body)
+            }
             Err(_) => Err(tonic::Status::deadline_exceeded("no answer in time")),
         };
         if let Err(status) = &answer {
@@ -119,6 +125,19 @@ impl Peer {
             self.network.expelled.note_answer(status);
         }
         answer
+    }
+
+    /// Logs the first failure and the first success after it. A timeout is neither, since a busy member causes many.
+    fn log_change(&self, address: &str, failure: Option<&tonic::Status>) {
+        let (node, mut unreachable) =
+            (self.node, self.network.unreachable.lock().unwrap_or_else(PoisonError::into_inner));
+        match failure {
+            Some(status) if unreachable.insert(node) => {
+                warn!(node, address, error = status.message(), "an access node is unreachable")
+            }
+            None if unreachable.remove(&node) => info!(node, address, "an access node is reached again"),
+            _ => {}
+        }
     }
 
     /// Refuses to send while this leader rests. Followers take every message for a sign that the leader works. Stopping

@@ -363,7 +363,7 @@ pub const KEYS: &[Key] = &[
     Key {
         name: "log.filter",
         form: Form::Text,
-        default: "info,openraft=warn,glommio=error",
+        default: "info,openraft=off,glommio=error",
         meaning: "levels per module: `info,meridian_meta=debug`",
     },
 ];

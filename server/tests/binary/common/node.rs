@@ -118,7 +118,7 @@ impl Node {
         }
         command.arg("--data-dir").arg(&self.spec.folder);
         command.args(["--sql-listen", &sql.address(), "--cluster-listen", &cluster.address()]);
-        command.args(["--admin-listen", &admin.address(), "--log-filter", "info,openraft=warn"]);
+        command.args(["--admin-listen", &admin.address(), "--log-filter", "info"]);
         command.args(["--grpc-listen", &grpc.address()]);
         if !self.spec.join.is_empty() {
             command.args(["--join", &self.spec.join.join(",")]);
