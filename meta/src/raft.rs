@@ -5,6 +5,7 @@ mod storage;
 mod machine;
 mod messages;
 mod network;
+mod pre_vote;
 mod transfer;
 #[cfg(test)]
 mod tests;

@@ -101,6 +101,7 @@ mod silence;
 mod slots;
 mod slow_readers;
 mod snapshots;
+mod stale_names;
 mod start;
 mod statistics;
 mod stops;
