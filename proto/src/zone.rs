@@ -2,6 +2,7 @@
 //! here, by the rules of [`Database`]. Arrow and DataFusion only ever see UTC, since they have rules of their own.
 
 mod database;
+mod posix_rules;
 
 use jiff::Timestamp;
 
@@ -196,6 +197,9 @@ fn named(text: &str) -> Option<(&'static str, Zone)> {
 }
 
 fn posix(text: &str) -> Option<Zone> {
+    if text.contains(',') {
+        return posix_rules::find(text).map(Zone::Named);
+    }
     let rest = if let Some(quoted) = text.strip_prefix('<') {
         quoted.split_once('>')?.1
     } else {

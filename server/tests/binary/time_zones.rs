@@ -153,6 +153,22 @@ async fn rules_come_from_the_system_and_nodes_that_differ_are_named() {
     assert_eq!(sql.rows(hours).await, ["13", "13", "5"]);
     let version = sql.one("SHOW meridian.time_zone_rules").await;
     assert!(cluster.access[0].log().contains(&format!("time zone rules {version} from the built-in copy")));
+
+    restart_with_rules(&mut cluster.access[0], Path::new(""));
+    assert!(cluster.connect().await.one("SHOW meridian.time_zone_rules").await >= version, "the newer rules win");
+}
+
+#[tokio::test]
+async fn a_zone_may_state_its_own_clock_changes() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    let hours = "SELECT extract(hour FROM timestamptz '2024-07-01Z' AT TIME ZONE zone), \
+        extract(hour FROM timestamptz '2024-03-15Z' AT TIME ZONE zone) \
+        FROM unnest(ARRAY['CET-1CEST,M3.5.0,M10.5.0/3', 'aaa3bbb1,j60,300', '<+10>-10<+11>,M10.1.0,M4.1.0/3']) zone";
+    assert_eq!(sql.rows(hours).await, ["2|1", "23|23", "10|11"]);
+    sql.run("SET TIME ZONE 'CET-1CEST,M3.5.0,M10.5.0/3'").await;
+    assert_eq!(sql.one("SELECT timestamptz '2024-03-30 12:00' + interval '1 day'").await, "2024-03-31 12:00:00+02");
+    assert_eq!(sql.fail("SET TIME ZONE 'CET-1CEST,M13.5.0,M10.5.0'").await.0, "22023");
 }
 
 fn restart_with_rules(node: &mut Node, folder: &Path) {

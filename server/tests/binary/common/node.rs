@@ -111,6 +111,8 @@ impl Node {
     /// The command that starts this node.
     pub fn command(&self) -> Command {
         let mut command = binary();
+        // PostgreSQL, whose answers are compared, reads these rules even if ours are newer.
+        command.env("TZDIR", "/usr/share/zoneinfo");
         let [sql, cluster, admin, grpc] = &self.ports;
         command.args(["start", "--json", "--role", self.spec.role]);
         if !self.spec.name.is_empty() {
