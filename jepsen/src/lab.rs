@@ -486,7 +486,9 @@ impl Node {
 
     async fn check_ready(&self) -> Result<(), Error> {
         let mut stream = TcpStream::connect(self.address(ADMIN_PORT)).await?;
-        stream.write_all(b"GET /health/ready HTTP/1.1\r\nHost: lab\r\nConnection: close\r\n\r\n").await?;
+        stream
+            .write_all(b"GET /health/ready?exclude=replicas HTTP/1.1\r\nHost: lab\r\nConnection: close\r\n\r\n")
+            .await?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await?;
         if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(answer.lines().last().unwrap_or_default().into()) }

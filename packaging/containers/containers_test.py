@@ -225,7 +225,15 @@ def test_kubernetes():
             for probe in (container[name]["httpGet"] for name in ("livenessProbe", "readinessProbe")):
                 url = f"http://{host}:{ports[probe['port']]}{probe['path']}"
                 until(url, lambda url=url: get(url))
-        check_cluster(client("access-1.meridian", WORK / "secrets/certs"), is_new)
+        sql = client("access-1.meridian", WORK / "secrets/certs")
+        check_cluster(sql, is_new)
+        # A drain knows nothing but the probe: each data pod goes as soon as the one before is ready.
+        for number, (pod, host, owner) in enumerate(pods):
+            if is_new and owner["metadata"]["name"] == "data":
+                stop([nodes[number]])
+                assert sql("UPDATE m SET v = v RETURNING v") == "7"
+                nodes[number] = run(pod, host, owner)
+                until(pod, lambda host=host: get(f"http://{host}:5436/health/ready"))
         stop(nodes)
 
 

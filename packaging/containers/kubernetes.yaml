@@ -137,7 +137,12 @@ spec:
             - { name: cluster, containerPort: 5435 }
             - { name: admin, containerPort: 5436 }
           livenessProbe: { httpGet: { path: /health/live, port: admin }, timeoutSeconds: 5 }
-          readinessProbe: { httpGet: { path: /health/ready, port: admin }, timeoutSeconds: 3, periodSeconds: 5 }
+          # Ready means that the node's replicas are in sync. No client's traffic depends on it, only the budget below.
+          readinessProbe:
+            httpGet: { path: /health/ready, port: admin }
+            timeoutSeconds: 3
+            periodSeconds: 2
+            failureThreshold: 1
           resources:
             requests: { cpu: "1", memory: 4Gi }
             limits: { memory: 4Gi }

@@ -25,7 +25,7 @@ const MISDIRECTED: &str = "the address leads to another node, or to one that has
 #[derive(Default)]
 pub struct OwnNodes {
     cluster: OnceLock<HeaderValue>,
-    nodes: RwLock<Vec<HeaderValue>>,
+    nodes: RwLock<Vec<NodeId>>,
 }
 
 /// A channel whose calls only one node takes. Elsewhere they fail as if no connection had been made.
@@ -49,14 +49,20 @@ impl OwnNodes {
         if let Ok(cluster) = HeaderValue::try_from(cluster.to_string()) {
             self.cluster.get_or_init(|| cluster);
         }
-        self.nodes.write().unwrap_or_else(PoisonError::into_inner).push(node.0.into());
+        self.nodes.write().unwrap_or_else(PoisonError::into_inner).push(node);
+    }
+
+    pub fn ids(&self) -> Vec<NodeId> {
+        self.nodes.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The answer to a request with these headers, if it is meant for another process.
     pub fn rejection(&self, headers: &HeaderMap) -> Option<Response<Body>> {
         let node = headers.get(NODE_HEADER)?;
         let is_own_cluster = headers.get(CLUSTER_HEADER).is_none_or(|cluster| Some(cluster) == self.cluster.get());
-        if is_own_cluster && self.nodes.read().unwrap_or_else(PoisonError::into_inner).contains(node) {
+        let id = node.to_str().ok().and_then(|id| id.parse().ok()).map(NodeId);
+        let is_own_node = id.is_some_and(|id| self.nodes.read().unwrap_or_else(PoisonError::into_inner).contains(&id));
+        if is_own_cluster && is_own_node {
             return None;
         }
         let mut response: Response<Body> = Status::from(Refusal::Unavailable(MISDIRECTED.to_owned())).into_http();

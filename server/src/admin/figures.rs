@@ -75,6 +75,14 @@ impl Sources {
         self.0.cluster.get_or_init(|| cluster);
     }
 
+    pub fn cluster(&self) -> Option<&Cluster> {
+        self.0.cluster.get()
+    }
+
+    pub fn has_access(&self) -> bool {
+        self.0.access.get().is_some()
+    }
+
     pub fn service(&self) -> UsageServer<Self> {
         UsageServer::new(self.clone())
     }

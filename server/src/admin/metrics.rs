@@ -96,7 +96,7 @@ pub fn render(figures: &Figures, has_quorum: bool, is_ready: bool) -> prometheus
         "1 if this node reaches a meta leader with a quorum.",
         u8::from(has_quorum).into(),
     );
-    all.gauge("meridian_is_ready", "1 if /health/ready would answer 200.", u8::from(is_ready).into());
+    all.gauge("meridian_is_ready", "1 if /health/ready?exclude=replicas would answer 200.", u8::from(is_ready).into());
     figures.usage.process.iter().for_each(|process| all.add_process(process));
     figures.usage.gateway.iter().for_each(|gateway| all.add_gateway(gateway));
     figures.usage.data.iter().for_each(|data| all.add_data(data, &figures.shards));

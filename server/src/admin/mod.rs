@@ -6,15 +6,18 @@
 mod process;
 mod figures;
 mod health;
+mod redundancy;
 mod metrics;
 mod page;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use meridian_client::cluster::MetaClient;
@@ -44,6 +47,8 @@ pub struct Admin {
     pub name: String,
     pub role: &'static str,
     pub console: Option<Console>,
+    /// Whether a probe has found that the cluster can rely on this process.
+    pub has_caught_up: Arc<AtomicBool>,
 }
 
 /// Serves the port until the process ends, so that probes get answers during a shutdown, too.
@@ -79,8 +84,10 @@ async fn live() -> Response {
     json_response(StatusCode::OK, &json!({ "live": true }))
 }
 
-async fn ready(State(admin): State<Admin>) -> Response {
-    match admin.reason_not_ready().await {
+async fn ready(State(admin): State<Admin>, uri: Uri) -> Response {
+    let only_serving = uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "exclude=replicas"));
+    let reason = if only_serving { admin.reason_not_serving().await } else { admin.reason_not_ready().await };
+    match reason {
         None => json_response(StatusCode::OK, &json!({ "ready": true })),
         Some(reason) => json_response(StatusCode::SERVICE_UNAVAILABLE, &json!({ "ready": false, "reason": reason })),
     }
@@ -101,6 +108,19 @@ async fn version() -> Response {
 
 impl Admin {
     async fn reason_not_ready(&self) -> Option<String> {
+        if let Some(reason) = self.reason_not_serving().await {
+            return Some(reason);
+        }
+        // A repair involves all data nodes. Load balancers must not take away the SQL ports of their processes.
+        if self.sources.has_access() && self.has_caught_up.load(Ordering::Relaxed) {
+            return None;
+        }
+        let checked = redundancy::check(self.sources.cluster()?, Instant::now() + QUORUM_TIMEOUT).await;
+        self.has_caught_up.fetch_or(checked.is_ok(), Ordering::Relaxed);
+        checked.err()
+    }
+
+    async fn reason_not_serving(&self) -> Option<String> {
         if let Some(reason) = self.health.reason_not_ready() {
             return Some(reason);
         }

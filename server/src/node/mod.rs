@@ -210,6 +210,7 @@ impl Node {
             name,
             role,
             console,
+            has_caught_up: Arc::default(),
         };
         self.services.add(self.sources.service());
         tokio::spawn(security::certificates(&self.config).warn_of_ends());

@@ -169,7 +169,7 @@ impl Node {
     pub fn wait_ready(&mut self) {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let answer = self.get("/health/ready");
+            let answer = self.get("/health/ready?exclude=replicas");
             if answer.as_ref().is_ok_and(|(status, _)| *status == 200) {
                 return;
             }
