@@ -5,6 +5,7 @@
 mod jobs;
 mod step_down;
 mod steering;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -178,11 +179,11 @@ fn next_step(access: &[Node], membership: &Membership, last_index: u64, voters_m
     let is_caught_up =
         |id: &u64| membership.matched.get(id).is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last_index);
     let lives = |id: &u64| access.iter().any(|node| node.id.0 == *id && node.state == NodeState::Live);
-    let mut promotable = membership.learners.iter().filter(|id| lives(id) && is_caught_up(id));
+    let promotable = membership.learners.iter().filter(|id| lives(id) && is_caught_up(id));
 
     let mut voters: BTreeSet<u64> = membership.voters.iter().copied().filter(|id| stays(*id)).collect();
     if voters.len() < voters_max
-        && let Some(learner) = promotable.next()
+        && let Some(learner) = promotable.min_by_key(|id| zones::voters_in_zone_of(**id, access, &voters))
     {
         voters.insert(*learner);
     }
@@ -199,6 +200,25 @@ fn next_step(access: &[Node], membership: &Membership, last_index: u64, voters_m
         NodeState::Draining => Step::RemoveNode(outside.id),
         NodeState::Live | NodeState::Dead => Step::AddLearner(outside.id, outside.address.clone()),
     })
+}
+
+/// A step towards voters in different zones, for a group that has no other step to take.
+fn spreading_step(
+    group: &Group,
+    observed: &Observed,
+    access: &[Node],
+    voters_max: usize,
+    dead_after: Duration,
+) -> Option<Step> {
+    let (membership, last_index) = (group.membership(), group.last_index());
+    let is_healthy = |node: &&Node| {
+        let is_heard = observed.heartbeat(node.id).is_some_and(|heartbeat| heartbeat.at.elapsed() <= dead_after / 2);
+        let is_caught_up =
+            membership.matched.get(&node.id.0).is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last_index);
+        node.state == NodeState::Live && !node.standing.is_stopping && is_heard && is_caught_up
+    };
+    let healthy = access.iter().filter(is_healthy).map(|node| node.id.0).collect();
+    zones::pick_voters(access, &membership.voters, &healthy, group.node().0, voters_max).map(Step::SetVoters)
 }
 
 /// Runs as long as the member does. It acts only while the member leads.
@@ -250,7 +270,8 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
         let doubtful = nodes.iter().map(|node| node.id).filter(is_late).collect();
         record(group, changes, doubtful).await;
         let access: Vec<Node> = nodes.into_iter().filter(|node| node.role == NodeRole::Access).collect();
-        if let Some(step) = next_step(&access, &group.membership(), group.last_index(), voters_max) {
+        let step = next_step(&access, &group.membership(), group.last_index(), voters_max);
+        if let Some(step) = step.or_else(|| spreading_step(group, observed, &access, voters_max, dead_after)) {
             take(group, step).await;
         }
     }
@@ -393,6 +414,25 @@ mod tests {
         let step = |matched| next_step(&access, &members(&[1], &[2], matched), 500, 3);
         assert_eq!(step(10), None);
         assert_eq!(step(500), Some(Step::SetVoters([2].into())));
+    }
+
+    #[test]
+    fn a_vote_moves_to_an_empty_zone_in_two_steps_and_only_among_healthy_members() {
+        let mut access = live(&[1, 2, 3, 4, 5]);
+        access.iter_mut().zip(["a", "a", "b", "b", "c"]).for_each(|(node, zone)| node.standing.zone = zone.into());
+        let pick = |voters: &[u64], healthy: &[u64]| {
+            let [voters, healthy] = [voters, healthy].map(|ids| ids.iter().copied().collect::<BTreeSet<_>>());
+            zones::pick_voters(&access, &voters, &healthy, 2, 3)
+        };
+        assert_eq!(pick(&[1, 2, 3], &[1, 2, 3, 4, 5]), Some([1, 2, 3, 5].into()));
+        assert_eq!(pick(&[1, 2, 3, 5], &[1, 2, 3, 4, 5]), Some([2, 3, 5].into()));
+        assert_eq!(pick(&[2, 3, 5], &[1, 2, 3, 4, 5]), None);
+        assert_eq!(pick(&[1, 2, 3], &[1, 2, 3, 4]), None);
+        assert_eq!(pick(&[1, 2, 3], &[1, 2, 4, 5]), None);
+        assert_eq!(
+            next_step(&access, &members(&[1, 3], &[2, 4, 5], 10), 10, 3),
+            Some(Step::SetVoters([1, 3, 5].into()))
+        );
     }
 
     #[test]

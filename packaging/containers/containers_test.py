@@ -198,8 +198,12 @@ def test_kubernetes():
         expand = lambda text: re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], text)  # noqa: E731
         for source in container.get("envFrom", []):
             variables |= config_maps[source["configMapRef"]["name"]]
+        # A label that the pod lacks gives an empty variable.
+        zone = "" if pod.endswith("0") else f"zone-{pod[-1]}"
+        fields = {"metadata.name": pod, "metadata.labels['topology.kubernetes.io/zone']": zone}
         for variable in container["env"]:
-            variables[variable["name"]] = expand(variable["value"]) if "value" in variable else pod
+            source = variable.get("valueFrom", {}).get("fieldRef")
+            variables[variable["name"]] = fields[source["fieldPath"]] if source else expand(variable["value"])
         secrets = {of["name"]: WORK / "secrets" / of["secret"]["secretName"] for of in spec["volumes"]}
         mounts = [
             (secrets.get(of["name"]) or volume(pod), of["mountPath"], of.get("readOnly"))

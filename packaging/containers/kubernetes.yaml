@@ -56,6 +56,11 @@ spec:
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
             matchLabels: { app: meridian, role: access }
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: meridian, role: access }
       containers:
         - name: meridian
           image: meridian
@@ -64,6 +69,8 @@ spec:
           envFrom: [{ configMapRef: { name: meridian } }]
           env:
             - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - name: MERIDIAN_NODE__ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - { name: MERIDIAN_SQL__ADVERTISE, value: "$(POD).meridian:5433" }
           ports:
             - { name: sql, containerPort: 5433 }
@@ -123,6 +130,11 @@ spec:
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
             matchLabels: { app: meridian, role: data }
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: meridian, role: data }
       containers:
         - name: meridian
           image: meridian
@@ -131,6 +143,8 @@ spec:
           envFrom: [{ configMapRef: { name: meridian } }]
           env:
             - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - name: MERIDIAN_NODE__ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             # Without this or a CPU limit, a node takes one shard for each core of its machine.
             - { name: MERIDIAN_DATA__SHARDS, value: "2" }
           ports:

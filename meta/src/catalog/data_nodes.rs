@@ -2,6 +2,7 @@
 
 use meridian_proto::catalog::{Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup, Standing};
 use meridian_proto::placement::NodeChange;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{DATA_NODE_IN_USE, DUPLICATE_OBJECT, INSUFFICIENT_NUM_DATA_NODES, WRONG_OBJECT_TYPE};
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal};
@@ -18,7 +19,12 @@ impl Catalog {
     }
 
     pub(super) fn alter_node(&mut self, id: NodeId, change: NodeChange) -> Result<(), Refusal> {
-        let mut node = self.data_node(id)?.clone();
+        // R43: a member of the release before rejects the zone of an access node.
+        let fits_any_role = matches!(change, NodeChange::Zone(_)) && self.cluster_version() >= ClusterVersion::SECOND;
+        let mut node = match self.nodes.get(&id) {
+            Some(node) if fits_any_role => Node::clone(node),
+            _ => self.data_node(id)?.clone(),
+        };
         match change {
             NodeChange::Address(address) => {
                 if let Some(other) = self.data_nodes().find(|other| other.id != id && other.address == address) {

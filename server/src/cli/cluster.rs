@@ -4,6 +4,7 @@ mod moves;
 mod left_out;
 mod survey;
 mod recover;
+mod zones;
 mod safety;
 mod upgrade;
 

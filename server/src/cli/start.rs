@@ -34,7 +34,7 @@ pub struct ConfigArgs {
     /// Access nodes of the cluster to join, separated by commas
     #[arg(long, value_name = "ADDRESSES")]
     join: Option<String>,
-    /// Rack or zone of the data node; the copies of a chunk lie in different ones
+    /// Rack or zone of the node; a chunk's replicas lie in different ones, and so do the voters
     #[arg(long)]
     zone: Option<String>,
     /// Time after which the copies of a dead data node are replaced

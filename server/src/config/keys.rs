@@ -51,7 +51,7 @@ pub const KEYS: &[Key] = &[
         name: "node.zone",
         form: Form::Text,
         default: "",
-        meaning: "rack or zone of a data node; the copies of a chunk lie in different ones",
+        meaning: "rack or zone of the node; a chunk's replicas lie in different ones, and so do the voters",
     },
     Key { name: "node.role", form: Form::Choice(ROLES), default: "all", meaning: "what this process is" },
     Key {

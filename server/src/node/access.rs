@@ -85,6 +85,7 @@ impl Access {
                 Err(refusal) => tracing::warn!(error = %refusal, "no producer number yet"),
             }
         };
+        tokio::spawn(super::zone::announce(cluster.clone(), self.node, config.zone.clone()));
         set_first_password(config, &cluster).await?;
         super::heard::wait_for_data_nodes(&cluster.meta).await;
         let transactions = Transactions::new(cluster.clone(), producer);

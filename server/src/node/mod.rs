@@ -4,6 +4,7 @@
 mod handshakes;
 mod grpc;
 mod heard;
+mod zone;
 mod access;
 mod client_port;
 mod cluster_version;

@@ -39,7 +39,7 @@ async fn a_table_below_its_minimum_is_read_but_not_written() {
     open.run("BEGIN; INSERT INTO m VALUES (2, 10), (12, 10); SELECT count(*) FROM m").await;
 
     cluster.data[1].kill();
-    until("four chunks are read-only", || cluster.status(&["--json"]).json()["safety"]["read_only"] == 4).await;
+    until("four chunks are read-only", || cluster.status(&["--json"]).json()["placement"]["read_only"] == 4).await;
     sql.run("INSERT INTO lax VALUES (2)").await;
     let failed =
         tokio::join!(sql.fail("INSERT INTO m VALUES (3, 100)"), open.fail("COMMIT"), other.fail("DELETE FROM p"));

@@ -121,3 +121,4 @@ mod view_security;
 mod whole_slots;
 mod wire_protocol;
 mod writers;
+mod zones;

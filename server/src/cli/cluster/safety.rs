@@ -3,7 +3,7 @@
 use meridian_proto::wire;
 use serde_json::Value;
 
-use super::names;
+use super::{names, zones};
 
 /// Whole lines; none without a leader.
 pub fn text(status: &wire::StatusResponse) -> String {
@@ -13,6 +13,9 @@ pub fn text(status: &wire::StatusResponse) -> String {
     let data = match placement.last_copies.values().sum::<u64>() {
         0 if *unavailable > 0 => "no, some chunks are unavailable already".to_owned(),
         0 if !placement.damaged.is_empty() => "no, some copies are damaged".to_owned(),
+        0 if placement.at_minimum > 0 => {
+            format!("yes, but up to {} of the chunks would reject writes", placement.at_minimum)
+        }
         0 => "yes".to_owned(),
         count => {
             format!("no, the only copy of {count} of the chunks is on {}", names(status, &last_holders(placement)))
@@ -22,15 +25,20 @@ pub fn text(status: &wire::StatusResponse) -> String {
         0 => String::new(),
         count => format!("damaged  {count} of the copies; see meridian_information.damage\n"),
     };
+    let read_only = match placement.read_only {
+        0 => String::new(),
+        count => format!("writes   {count} of the chunks are below their min_in_sync_replicas\n"),
+    };
+    let zones = zones::text(status);
     let narrow: String = placement.narrow_tables.iter().map(narrow_lines).collect();
     let unkeyed: String = placement.unkeyed_tables.iter().map(unkeyed_lines).collect();
     let (live, all) = status.voters();
     let access = if status.may_lose_access_node() { "yes" } else { "no" };
     format!(
         "chunks   {chunks}: {under_replicated} lack copies, {unavailable} unavailable, {move_count} to move{paused}\n\
-         {damage}{narrow}{unkeyed}\n\
+         {damage}{read_only}{narrow}{unkeyed}\n\
          May any one data node be lost now?    {data}\n\
-         May any one access node be lost now?  {access}, voters alive: {live} of {all}\n"
+         May any one access node be lost now?  {access}, voters alive: {live} of {all}\n{zones}"
     )
 }
 
@@ -40,6 +48,8 @@ pub fn json(status: &wire::StatusResponse) -> Value {
         "chunks": placement.chunks,
         "under_replicated": placement.under_replicated,
         "unavailable": placement.unavailable,
+        "read_only": placement.read_only,
+        "at_min_in_sync_replicas": placement.at_minimum,
         "damaged_copies": placement.damaged.len(),
         "moves": placement.move_count,
         "tables_with_few_slots": advice_json(&placement.narrow_tables, widening),
@@ -48,6 +58,8 @@ pub fn json(status: &wire::StatusResponse) -> Value {
         "nodes_with_last_copies": last_holders(placement),
         "may_lose_data_node": placement.may_lose_data_node(),
         "may_lose_access_node": status.may_lose_access_node(),
+        "may_lose_zone": zones::may_lose_any(status),
+        "zone_losses": zones::losses_json(status),
     })
 }
 
