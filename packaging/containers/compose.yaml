@@ -85,4 +85,10 @@ services:
       - dn3:/var/lib/meridian
       - { type: volume, source: certs, target: /run/certs, read_only: true, volume: { subpath: dn3 } }
 
+  prometheus:
+    profiles: [monitoring]
+    image: prom/prometheus:v2.42.0
+    ports: ["127.0.0.1:9090:9090"]
+    volumes: ["../monitoring:/etc/prometheus:ro"]
+
 volumes: { certs: {}, an1: {}, an2: {}, an3: {}, dn1: {}, dn2: {}, dn3: {} }
