@@ -1,14 +1,17 @@
 //! Finds the backup that a user means, and the mark at which its images are cut (R37).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use meridian_client::cluster::sequence_reached;
+use meridian_client::cluster::{CatalogView, sequence_reached};
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
+use meridian_proto::database::{Databases, stored_or_initial};
 use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::role::{EVERYBODY, PREDEFINED};
 use meridian_proto::sqlstate::{AMBIGUOUS_PARAMETER, SNAPSHOT_TOO_OLD, UNDEFINED_OBJECT};
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::timeline::CatalogTimeline;
-use meridian_proto::{ClusterId, Refusal, TableId, TimeUs, Ts, wire};
+use meridian_proto::{ClusterId, Refusal, RoleId, TableId, TimeUs, Ts, wire};
 use meridian_store::{Backup, Store, Url};
 
 use crate::runner::{Runner, tell_time, with_hint};
@@ -21,6 +24,8 @@ pub struct Point {
     pub as_of: Option<TimeUs>,
     /// The cluster whose backups are meant, where a store has those of several.
     pub cluster: Option<ClusterId>,
+    /// Whether the state may lack the chunks that are damaged or unreadable.
+    pub skips_damaged: bool,
 }
 
 /// The backups in the stores that a node reads.
@@ -146,6 +151,34 @@ impl Listed {
 impl Source {
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
         self.catalog.iter().filter_map(|of| if let CatalogObject::Table(table) = of { Some(table) } else { None })
+    }
+
+    pub fn objects(&self) -> impl Iterator<Item = &Object> {
+        self.catalog.iter().filter_map(|of| if let CatalogObject::Object(object) = of { Some(object) } else { None })
+    }
+
+    pub fn databases(&self) -> Databases {
+        let stored = self.catalog.iter().filter_map(|object| match object {
+            CatalogObject::Database(database) => Some((database.id, Arc::new(database.clone()))),
+            _ => None,
+        });
+        stored_or_initial(&stored.collect()).clone()
+    }
+
+    pub fn role_name(&self, id: RoleId) -> Option<&str> {
+        // Roles stand behind the chunks, which may be many.
+        self.catalog.iter().rev().find_map(|object| match object {
+            CatalogObject::Role(role) if role.id == id => Some(role.name.as_str()),
+            _ => None,
+        })
+    }
+
+    /// The role of `view` with the name that `old` has in the backup.
+    pub fn role_in(&self, view: &CatalogView, old: RoleId) -> Option<RoleId> {
+        if old == EVERYBODY || PREDEFINED.iter().any(|(id, _)| *id == old) {
+            return Some(old);
+        }
+        view.role_by_name(self.role_name(old)?).map(|role| role.id)
     }
 
     /// The chunks with their images, which are in the same order.

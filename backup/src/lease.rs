@@ -6,7 +6,7 @@ use meridian_client::cluster::{Cluster, OwnWorkspace};
 use meridian_proto::Refusal;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::sqlstate::OBJECT_IN_USE;
-use meridian_proto::transfer::{Floors, Transfer, TransferKind, TransferProgress, TransferStep};
+use meridian_proto::transfer::{Floors, Resumption, Transfer, TransferKind, TransferProgress, TransferStep};
 use meridian_proto::workspace::WorkspaceStep;
 
 use crate::runner::{Runner, deadline, now};
@@ -29,6 +29,7 @@ impl Runner {
         number: u64,
         name: &str,
         floors: Floors,
+        resumption: Option<Resumption>,
     ) -> Result<Lease, Refusal> {
         loop {
             let progress = TransferProgress::default();
@@ -39,7 +40,7 @@ impl Runner {
                 started: now(),
                 progress,
                 forgettable: None,
-                resumption: None,
+                resumption: resumption.clone(),
             };
             let workspace = self.transactions.open_workspace(self.node).await?;
             let lease = Lease { cluster: self.cluster.clone(), workspace, number };
@@ -56,7 +57,7 @@ impl Runner {
                     }
                 }
             }
-            let is_busy = |of: &Transfer| of.kind != TransferKind::TableRestore;
+            let is_busy = |of: &Transfer| of.kind.writes() || of.kind == TransferKind::Restore;
             while self.cluster.catalog.current().workspaces().flat_map(|of| &of.transfer).any(is_busy) {
                 tokio::time::sleep(TURN_PAUSE).await;
             }

@@ -2,9 +2,10 @@
 //!
 //! Each operation of the `runner` holds a `lease` in the catalog, and spreads its chunks over their primaries
 //! (`spread`). `take` makes a backup of a `cut`, and `remove` deletes backups. `choose` finds the backup and the mark
-//! that a user means. `load` fills new tables from it, for a whole cluster (`restore`) or for one (`restore_table`).
+//! that a user means. `load` fills new tables from it, for a whole cluster (`restore`), one table (`restore_table`) or
+//! one database (`restore_database`), if need be without the chunks that have `damage`.
 //! Only a `writer` changes the store, which the copies of a cluster may share.
-//! Dropping the future of an operation cancels it, and leaves nothing behind but garbage in the store.
+//! Dropping the future of an operation cancels it. The next one continues its work (`checkpoint`, `resume`).
 //!
 //! Modules in order; each uses only those above it.
 
@@ -14,14 +15,20 @@ mod writer;
 mod spread;
 mod cut;
 mod remove;
+mod checkpoint;
+mod inherit;
 mod take;
 mod choose;
+mod damage;
+mod resume;
 mod load;
 mod restore;
 mod restore_table;
+mod restore_database;
 
 pub use choose::{Listed, Point};
 pub use load::{Restored, RewindProgress};
+pub use restore_database::DatabaseRestore;
 pub use restore_table::{Relation, TableRestore};
 pub use runner::{Runner, tell_time};
 pub use take::{BackupOptions, Taken};

@@ -20,7 +20,8 @@ impl Runner {
 
     async fn is_being_restored(&self, number: u64) -> Result<bool, Refusal> {
         let view = self.cluster.confirmed_view(deadline()).await?;
-        Ok(view.workspaces().flat_map(|of| &of.transfer).any(|of| !of.kind.writes() && of.number == number))
+        let running = view.workspaces().filter(|workspace| !workspace.is_interrupted_restore());
+        Ok(running.flat_map(|of| &of.transfer).any(|of| !of.kind.writes() && of.number == number))
     }
 }
 

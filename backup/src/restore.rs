@@ -36,6 +36,8 @@ impl Runner {
             objects: vec![],
             notices: vec![],
             rewind: (mark != source.backup.cut()).then_some(rewind),
+            resumption: Some(self.resumption(&source, mark, "cluster", 0).await?),
+            skips_damaged: point.skips_damaged,
         };
         let own = view.roles().find(|role| role.id == BOOTSTRAP).and_then(|role| role.verifier.clone());
         for object in source.catalog.iter().filter(|object| !matches!(object, CatalogObject::Chunk(_))).cloned() {

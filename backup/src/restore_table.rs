@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use meridian_client::cluster::CatalogView;
 use meridian_proto::catalog::{CatalogObject, Setting, Table, TableKind};
-use meridian_proto::command::{Command, Reply};
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
-use meridian_proto::database::{Database, Databases, bucket_setting, stored_or_initial};
+use meridian_proto::database::{Database, bucket_setting};
 use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
 use meridian_proto::object::{Comment, Object, ObjectKind};
-use meridian_proto::role::{Access, EVERYBODY, Grant, PREDEFINED};
+use meridian_proto::role::{Access, Grant};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
 use meridian_proto::time_mark::TimeMark;
@@ -106,11 +105,10 @@ impl Runner {
         adoption.adopt_policies();
         let sequences = adoption.sequences().map(|sequence| sequence.oid);
         let old_oids: Vec<u32> = [old.id.0].into_iter().chain(adoption.table.part_oids()).chain(sequences).collect();
-        let allocate = Command::AllocateOids { count: old_oids.len() as u32 };
-        let (Reply::Oid(first), _) = self.cluster.meta.propose(allocate, deadline()).await? else {
-            return Err(Refusal::Protocol("the catalog gave no OIDs".to_owned()));
-        };
-        adoption.renumber(old_oids.into_iter().zip(first..).collect());
+        let target = format!("table {} into {}", old.id, asked.target.id.0);
+        let target = format!("{target} as {}.{}", quoted(&adoption.table.namespace), quoted(&adoption.table.name));
+        let resumption = self.resumption(source, mark, &target, old_oids.len() as u32).await?;
+        adoption.renumber(old_oids.into_iter().zip(resumption.first_oid..).collect());
         let sequences = adoption.adopt_sequences(mark);
         (asked.redirect_sequences)(&mut adoption.table, &sequences);
         let mut objects: Vec<_> = sequences.into_iter().map(|(_, new)| CatalogObject::Object(new)).collect();
@@ -124,6 +122,8 @@ impl Runner {
             objects,
             notices,
             rewind: None,
+            resumption: Some(resumption),
+            skips_damaged: asked.point.skips_damaged,
         })
     }
 }
@@ -131,12 +131,7 @@ impl Runner {
 /// Leaves only the tables and objects of the database that is meant. That is the target itself, under whichever name
 /// the backup has it, or else an earlier database with the target's name.
 fn narrow(source: &mut Source, asked: &TableRestore, own: ClusterId) {
-    let stored = source.catalog.iter().filter_map(|object| match object {
-        CatalogObject::Database(database) => Some((database.id, Arc::new(database.clone()))),
-        _ => None,
-    });
-    let stored: Databases = stored.collect();
-    let databases = stored_or_initial(&stored);
+    let databases = source.databases();
     let itself = databases.get(&asked.target.id).filter(|_| asked.database.is_none() && source.backup.cluster == own);
     let name = asked.database.as_ref().unwrap_or(&asked.target.name);
     let meant = itself.or_else(|| databases.values().find(|database| database.name == *name)).map(|of| of.id);
@@ -188,7 +183,7 @@ impl<'a> Adoption<'a> {
     }
 
     fn objects(&self) -> impl Iterator<Item = &'a Object> + use<'a> {
-        self.source.catalog.iter().filter_map(|of| if let CatalogObject::Object(of) = of { Some(of) } else { None })
+        self.source.objects()
     }
 
     fn sequences(&self) -> impl Iterator<Item = &'a Object> + use<'a> {
@@ -292,13 +287,7 @@ impl<'a> Adoption<'a> {
     }
 
     fn role(&self, old: RoleId) -> Option<RoleId> {
-        if old == EVERYBODY || PREDEFINED.iter().any(|(id, _)| *id == old) {
-            return Some(old);
-        }
-        self.source.catalog.iter().find_map(|object| match object {
-            CatalogObject::Role(role) if role.id == old => self.view.role_by_name(&role.name).map(|role| role.id),
-            _ => None,
-        })
+        self.source.role_in(self.view, old)
     }
 
     /// The name of a part of the table, after the table's new name, with a number if that is taken.

@@ -1,15 +1,17 @@
 //! Has the primaries of many chunks capture or load them, all nodes at once. A chunk whose primary fails is given to
-//! the next one.
+//! the next one, and a chunk that the store fails is tried once more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
 use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_client::cluster::data::is_dead;
 use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_proto::catalog::Chunk;
+use meridian_proto::sqlstate::{DATA_CORRUPTED, IO_ERROR, UNDEFINED_FILE};
 use meridian_proto::transfer::{TransferProgress, TransferStep};
 use meridian_proto::wire::image_report::News;
 use meridian_proto::wire::images_client::ImagesClient;
@@ -35,10 +37,26 @@ pub(crate) enum Request {
 }
 
 /// The work on a set of chunks.
+#[async_trait]
 pub(crate) trait Work: Send {
     fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> Request;
 
     fn note_image(&mut self, image: wire::ChunkImage);
+
+    /// The rows of a chunk in a user's words, for an error.
+    fn describe(&self, _: ChunkId) -> Option<String> {
+        None
+    }
+
+    /// Whether the work goes on without a chunk for which the store has failed.
+    async fn try_skip(&mut self, _: ChunkId) -> Result<bool, Refusal> {
+        Ok(false)
+    }
+
+    /// Is called before each report of the progress.
+    async fn save_progress(&mut self) -> Result<(), Refusal> {
+        Ok(())
+    }
 }
 
 pub(crate) struct Spread<'a> {
@@ -51,8 +69,14 @@ pub(crate) struct Spread<'a> {
     keeps_until: Option<Instant>,
     /// The last failure that another try may mend.
     trouble: Option<Refusal>,
+    /// The chunk of that failure, unless a whole node has failed.
+    troubled: Option<ChunkId>,
     /// The reason why a chunk can never be captured at this cut.
     outdated: Option<Refusal>,
+    /// The chunks for which the store has failed once.
+    retried: BTreeSet<ChunkId>,
+    /// The first failure of the store since a chunk was finished, with the number of chunks that were left then.
+    store_failure: Option<(Instant, usize)>,
 }
 
 impl<'a> Spread<'a> {
@@ -63,7 +87,19 @@ impl<'a> Spread<'a> {
     pub fn of_loads(cluster: &'a Cluster, lease: &'a Lease, left: BTreeSet<ChunkId>, bytes: u64) -> Self {
         let progress = TransferProgress { chunks: left.len() as u64, bytes, ..TransferProgress::default() };
         let reported = TransferProgress::default();
-        Self { cluster, lease, left, progress, reported, keeps_until: None, trouble: None, outdated: None }
+        Self {
+            cluster,
+            lease,
+            left,
+            progress,
+            reported,
+            keeps_until: None,
+            trouble: None,
+            troubled: None,
+            outdated: None,
+            retried: BTreeSet::new(),
+            store_failure: None,
+        }
     }
 
     /// # Errors
@@ -76,7 +112,10 @@ impl<'a> Spread<'a> {
             failing_since = failing_since.filter(|_| self.left.len() == before).or(Some(Instant::now()));
             let Some(trouble) = self.trouble.take().filter(|_| !self.left.is_empty()) else { continue };
             if failing_since.is_some_and(|since| since.elapsed() > PATIENCE) {
-                return Err(trouble);
+                return Err(at_rows(
+                    trouble,
+                    self.troubled.or(self.left.first().copied()).and_then(|chunk| work.describe(chunk)),
+                ));
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -98,11 +137,14 @@ impl<'a> Spread<'a> {
         loop {
             tokio::select! {
                 report = reports.next() => match report {
-                    Some((node, Ok(report))) => self.note(node, report, work)?,
-                    Some((node, Err(refusal))) => self.note_refusal(node, refusal)?,
+                    Some((node, Ok(report))) => self.note(node, report, work).await?,
+                    Some((node, Err(refusal))) => self.note_refusal(node, None, refusal)?,
                     None => return Ok(()),
                 },
-                _ = ticks.tick() => self.report().await?,
+                _ = ticks.tick() => {
+                    work.save_progress().await?;
+                    self.report().await?;
+                }
             }
         }
     }
@@ -120,7 +162,7 @@ impl<'a> Spread<'a> {
         nodes
     }
 
-    fn note(&mut self, node: NodeId, report: wire::ImageReport, work: &mut impl Work) -> Result<(), Refusal> {
+    async fn note(&mut self, node: NodeId, report: wire::ImageReport, work: &mut impl Work) -> Result<(), Refusal> {
         let chunk = ChunkId(report.chunk);
         match report.news.ok_or_else(|| Refusal::Protocol("a report without news".to_owned()))? {
             News::BytesDue(bytes) => self.progress.bytes += bytes,
@@ -137,13 +179,29 @@ impl<'a> Spread<'a> {
                     self.left.remove(&chunk);
                     self.outdated = Some(Refusal::Conflict(format!("chunk {chunk} has changed: {reason}")));
                 }
-                refusal => self.note_refusal(node, refusal)?,
+                refusal if is_of_store(&refusal) && work.try_skip(chunk).await? => {
+                    self.progress.chunks_done += u64::from(self.left.remove(&chunk));
+                }
+                refusal if is_of_store(&refusal) && refusal.sqlstate() != DATA_CORRUPTED && self.may_retry(chunk) => {
+                    (self.trouble, self.troubled) = (Some(refusal), Some(chunk));
+                }
+                refusal => self
+                    .note_refusal(node, Some(chunk), refusal)
+                    .map_err(|fatal| at_rows(fatal, work.describe(chunk)))?,
             },
         }
         Ok(())
     }
 
-    fn note_refusal(&mut self, node: NodeId, refusal: Refusal) -> Result<(), Refusal> {
+    /// Each request has had its own repetitions. So a store that goes on failing all chunks is down.
+    fn may_retry(&mut self, chunk: ChunkId) -> bool {
+        self.store_failure.take_if(|(_, left)| *left != self.left.len());
+        let (since, _) = self.store_failure.get_or_insert((Instant::now(), self.left.len()));
+        since.elapsed() < PATIENCE && self.retried.insert(chunk)
+    }
+
+    fn note_refusal(&mut self, node: NodeId, chunk: Option<ChunkId>, refusal: Refusal) -> Result<(), Refusal> {
+        self.troubled = chunk;
         let name = self.cluster.catalog.current().node(node).map_or_else(|| node.to_string(), |of| of.name.clone());
         let at_node = |text: &str| format!("data node {name}: {text}");
         self.trouble = Some(match refusal {
@@ -172,6 +230,21 @@ impl<'a> Spread<'a> {
         }
         Ok(())
     }
+}
+
+fn is_of_store(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::Statement { .. })
+        && [IO_ERROR, UNDEFINED_FILE, DATA_CORRUPTED].contains(&refusal.sqlstate())
+}
+
+fn at_rows(mut refusal: Refusal, rows: Option<String>) -> Refusal {
+    if let Some(rows) = rows
+        && let Refusal::Statement { message, .. } | Refusal::Unavailable(message) | Refusal::Corruption(message) =
+            &mut refusal
+    {
+        *message = format!("{message}; this concerns {rows}");
+    }
+    refusal
 }
 
 /// The reports of one node. They end with an error when the node fails, since a hung one closes no connection.

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use async_trait::async_trait;
 use meridian_client::cluster::CatalogView;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, IO_ERROR};
@@ -14,6 +16,7 @@ use meridian_store::{Backup, Retention, objects_of};
 use prost::Message;
 use tracing::{info, warn};
 
+use crate::checkpoint::UPLOAD_RATIO;
 use crate::cut::Cut;
 use crate::remove::uncollected;
 use crate::runner::{Runner, now, with_hint};
@@ -22,6 +25,8 @@ use crate::writer::StoreWriter;
 
 /// Cuts after which a backup gives up. Only DDL and purges during a round overtake a cut.
 const CUTS_MAX: usize = 20;
+/// Longest delay of a failed backup's error for its last checkpoint.
+const LAST_CHECKPOINT_WAIT: Duration = Duration::from_secs(5);
 /// Age up to which marks are repeated: the default of `data.history`. A busy cluster has 6,000 of them, in 130 KB.
 const REPEATED_MARKS_US: i64 = 600_000_000;
 /// PostgreSQL's limit for the name of a restore point.
@@ -53,8 +58,13 @@ struct Taking<'a> {
 
 struct Captures<'a> {
     cut: &'a Cut,
-    number: u64,
+    writer: &'a StoreWriter<'a>,
     images: &'a mut BTreeMap<ChunkId, ChunkImage>,
+    is_full: bool,
+    /// Bytes of the chunks that were uploaded since the last checkpoint.
+    unsaved_bytes: u64,
+    /// Size of that checkpoint.
+    checkpoint_bytes: u64,
 }
 
 impl Runner {
@@ -81,7 +91,12 @@ impl Taking<'_> {
         if let Some(base) = self.pick_base(&earlier).filter(|_| !options.is_full) {
             self.inherit(base).await?;
         }
-        let cut = self.capture(marks_from(&earlier)).await?;
+        let resumed = self.writer.read_checkpoint(options.is_full).await;
+        if !resumed.is_empty() {
+            info!(chunks = resumed.len(), "the backup resumes an interrupted one");
+            self.share(resumed).await?;
+        }
+        let cut = self.capture(marks_from(&earlier), options.is_full).await?;
         let mut backup = self.describe(&cut, options.name.clone().unwrap_or_default()).await?;
         backup.descriptor.timeline = Some((&self.writer.confirm().await?).into());
         self.publish(&backup).await?;
@@ -105,14 +120,8 @@ impl Taking<'_> {
 
     /// Takes over the images of an earlier backup, as far as the store still has them.
     async fn inherit(&mut self, earlier: &Backup) -> Result<(), Refusal> {
-        let inventory = self.writer.store.inventory(self.writer.cluster).await?;
         let flaw = match self.writer.store.contents(earlier).await {
-            Ok(contents) => {
-                let flaw = contents.images.iter().flat_map(objects_of).find_map(|object| inventory.flaw(object));
-                let whole = contents.images.into_iter().filter(|image| objects_of(image).all(|of| inventory.has(of)));
-                self.images = whole.map(|image| (ChunkId(image.chunk), image)).collect();
-                flaw
-            }
+            Ok(contents) => self.share(contents.images).await?,
             Err(refusal) => Some(refusal.to_string()),
         };
         let name = earlier.name();
@@ -120,7 +129,14 @@ impl Taking<'_> {
         Ok(())
     }
 
-    async fn capture(&mut self, marks_from: Ts) -> Result<Cut, Refusal> {
+    /// Returns the flaw of an image that cannot be shared.
+    async fn share(&mut self, mut images: Vec<ChunkImage>) -> Result<Option<String>, Refusal> {
+        let flaw = self.writer.keep_shareable(&mut images).await?;
+        self.images.extend(images.into_iter().map(|image| (ChunkId(image.chunk), image)));
+        Ok(flaw)
+    }
+
+    async fn capture(&mut self, marks_from: Ts, is_full: bool) -> Result<Cut, Refusal> {
         let mut cuts = 0;
         loop {
             self.writer.lease.step(TransferStep::KeepDropped(true)).await?;
@@ -131,10 +147,20 @@ impl Taking<'_> {
                 cut.chunks().map(|of| of.id).collect(),
             );
             cuts += 1;
-            match spread
-                .run(&mut Captures { cut: &cut, number: self.writer.lease.number, images: &mut self.images })
-                .await
-            {
+            let mut captures = Captures {
+                cut: &cut,
+                writer: &self.writer,
+                images: &mut self.images,
+                is_full,
+                unsaved_bytes: 0,
+                checkpoint_bytes: 0,
+            };
+            let captured = spread.run(&mut captures).await;
+            if captured.is_err() {
+                // The store may be the cause. The next backup then resumes from an earlier checkpoint.
+                let _ = tokio::time::timeout(LAST_CHECKPOINT_WAIT, captures.save(0)).await;
+            }
+            match captured {
                 Err(Refusal::Conflict(reason)) if cuts < CUTS_MAX => info!(reason, "the backup takes a new cut"),
                 captured => return captured.map(|()| cut),
             }
@@ -150,7 +176,8 @@ impl Taking<'_> {
         let stored = self.writer.store.write(self.writer.cluster, number, contents.encode_to_vec().into()).await?;
         self.writer.store.read(self.writer.cluster, &stored).await?;
         let objects = || contents.images.iter().flat_map(objects_of).chain([&stored]);
-        let inventory = self.writer.store.inventory(self.writer.cluster).await?;
+        let named: Vec<_> = objects().collect();
+        let inventory = self.writer.store.inventory_of(self.writer.cluster, &named).await?;
         if let Some(flaw) = objects().find_map(|object| inventory.flaw(object)) {
             let message = format!("{} lacks an object that was written there: {flaw}", self.writer.store.url());
             return Err(with_hint(IO_ERROR, message, "All nodes must see the same store at backup.url.".to_owned()));
@@ -194,6 +221,19 @@ impl Taking<'_> {
     }
 }
 
+impl Captures<'_> {
+    /// Writes a checkpoint if more than so many bytes would otherwise be lost.
+    async fn save(&mut self, unsaved_bytes_max: u64) -> Result<(), Refusal> {
+        if self.unsaved_bytes > unsaved_bytes_max {
+            let images = self.images.values().cloned().collect();
+            self.checkpoint_bytes = self.writer.write_checkpoint(images, self.is_full).await?;
+            self.unsaved_bytes = 0;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
 impl Work for Captures<'_> {
     fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> Request {
         let tables: HashSet<_> = chunks.iter().map(|chunk| chunk.table).collect();
@@ -210,16 +250,33 @@ impl Work for Captures<'_> {
         Request::Capture(wire::CaptureRequest {
             wire_version: WIRE_VERSION,
             catalog_version: view.version().0,
-            number: self.number,
+            number: self.writer.lease.number,
             snapshot: self.cut.mark.snapshot.0,
             chunks: chunks.collect(),
             columns: columns.collect(),
-            key_id: 0,
+            key_id: self.writer.store.key_id(),
         })
     }
 
     fn note_image(&mut self, image: ChunkImage) {
+        let uploaded = objects_of(&image).filter(|object| object.number == self.writer.lease.number);
+        self.unsaved_bytes += uploaded.map(|object| object.bytes).sum::<u64>();
         self.images.insert(ChunkId(image.chunk), image);
+    }
+
+    fn describe(&self, chunk: ChunkId) -> Option<String> {
+        let view = &self.cut.view;
+        let table = view.table(view.chunk(chunk)?.table)?;
+        Some(format!(
+            "table \"{}.{}\" in database \"{}\"",
+            table.namespace,
+            table.name,
+            view.database(table.database)?.name
+        ))
+    }
+
+    async fn save_progress(&mut self) -> Result<(), Refusal> {
+        self.save(self.checkpoint_bytes * UPLOAD_RATIO).await
     }
 }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use meridian_proto::command::Command;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::IO_ERROR;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::transfer::{Floors, LAST_BACKUP, TransferKind};
@@ -36,11 +37,14 @@ impl Runner {
     /// Waits for the turn to write. The caller ends the writer's lease.
     pub(crate) async fn store_writer(&self, kind: TransferKind, name: &str) -> Result<StoreWriter<'_>, Refusal> {
         let (store, cluster) = self.open_mounted().await?;
+        if store.key_id() != 0 {
+            self.cluster.catalog.current().cluster_version().require(ClusterVersion::SECOND, "backup.key_file")?;
+        }
         let mut skipped = 0;
         for attempt in 0..CLAIMS_MAX {
             let claimed = store.claims(cluster).await?.last().map_or(0, |claim| claim.number);
-            let last = store.backups(cluster).await?.last_number().max(claimed);
-            let lease = self.lease(kind, last + skipped, name, Floors::default()).await?;
+            let last = store.last_number(cluster).await?.max(claimed);
+            let lease = self.lease(kind, last + skipped, name, Floors::default(), None).await?;
             let timeline = self.cluster.catalog.current().timeline();
             let claim = NumberClaim { number: lease.number, origin: timeline.tip() };
             let (store, ownership, listing) = (store.clone(), BackupOwnership::default(), Listing::default());
@@ -113,7 +117,7 @@ impl StoreWriter<'_> {
         store.announce(cluster, timeline).await?;
         store.write_claim(cluster, own).await?;
         let claims = store.claims(cluster).await?;
-        self.listing = store.backups(cluster).await?;
+        self.listing = store.indexed_backups(cluster).await?;
         let is_overtaken = claims.iter().any(|claim| *claim != own && claim.number >= own.number);
         if is_overtaken || self.listing.last_number() >= own.number {
             return store.delete_claim(cluster, own).await.map(|()| false);

@@ -44,6 +44,7 @@ impl Images for ImagesService {
         let request = request.into_inner();
         check_wire_version(request.wire_version)?;
         let (service, store) = (Arc::clone(&self.service), self.locations.open(meridian_store::Url::Backup).await?);
+        store.check_key_id(request.key_id)?;
         let roles = Arc::clone(&service.roles);
         let store = store.beside(self.directory.clone(), Arc::new(move || roles.writes.is_busy())).await;
         Ok(Response::new(Reports::of(|reports| capture::run(service, store, request, reports).boxed())))

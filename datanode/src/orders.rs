@@ -257,7 +257,7 @@ impl Reporter {
             access_nodes,
             log_ends,
             copies: self.replication.copy_progress(),
-            damaged: self.replication.healer.report(),
+            damaged: self.replication.damage(),
             large_chunks,
             is_full,
             time_zone_rules: meridian_proto::zone::Database::get().version.clone(),

@@ -19,6 +19,7 @@ mod proposals;
 
 mod copies;
 mod scrub;
+mod tier_scrub;
 
 mod service;
 
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{join, join4};
+use futures::future::{OptionFuture, join, join4};
 use meridian_client::cluster::Cluster;
 use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_engine::Shard;
@@ -39,6 +40,7 @@ use self::copies::Copies;
 use self::links::Links;
 use self::peers::{Peers, Phase};
 use self::proposals::Proposals;
+use self::tier_scrub::TierScrub;
 use crate::bridge::Lane;
 use crate::disk_figures::disk_figures;
 use crate::identity::Identity;
@@ -68,6 +70,7 @@ pub struct Replication {
     directory: PathBuf,
     peers: Arc<Peers>,
     tier: Option<Tier>,
+    tier_scrub: Option<TierScrub>,
     links: Links,
     proposals: Proposals,
     copies: Arc<Copies>,
@@ -91,9 +94,10 @@ impl Replication {
         let peers = Arc::new(Peers::new(identity.node, identity.cluster, cluster, roles));
         let healer = Arc::new(Healer::new(Arc::clone(&peers)));
         let copies = Arc::new(Copies::new(Arc::clone(&peers), Arc::clone(&healer), copy_rate));
+        let tier_scrub = tier.clone().map(|tier| TierScrub::new(Arc::clone(&peers), tier));
         let links = Links::new(Arc::clone(&peers));
         let (proposals, is_leaving) = (Proposals::new(watchdog), AtomicBool::new(false));
-        Arc::new(Self { options, directory, peers, tier, links, proposals, copies, healer, is_leaving })
+        Arc::new(Self { options, directory, peers, tier, tier_scrub, links, proposals, copies, healer, is_leaving })
     }
 
     pub fn service(&self) -> ReplicationServer<ReplicationService> {
@@ -124,8 +128,14 @@ impl Replication {
         let ReplicationOptions { scrub_rate, scrub_pause, .. } = self.options;
         let rate =
             || scrub_rate.unwrap_or_else(|| rates::scrub_rate(disk_figures(&self.directory).unwrap_or_default()));
-        let scrub = scrub::scrub_for_ever(&self.peers, &self.healer, rate, scrub_pause);
+        let of_tier = OptionFuture::from(self.tier_scrub.as_ref().map(|scrub| scrub.scrub_for_ever(scrub_pause)));
+        let scrub = join(scrub::scrub_for_ever(&self.peers, &self.healer, rate, scrub_pause), of_tier);
         join4(self.copies.send_for_ever(), self.copies.send_for_ever(), self.healer.heal_for_ever(), scrub).await;
+    }
+
+    /// The damage on the disk and in the tier that no replica can heal.
+    pub fn damage(&self) -> Vec<wire::DamagedCopy> {
+        self.healer.report().into_iter().chain(self.tier_scrub.iter().flat_map(TierScrub::report)).collect()
     }
 
     pub fn copy_progress(&self) -> Vec<wire::CopyProgress> {

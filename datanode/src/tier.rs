@@ -39,6 +39,8 @@ const CACHE_PART: u64 = 20;
 const OUTAGE: Duration = Duration::from_secs(1);
 /// Blocks that are read at a time when an object is read back.
 const READ_BACK_BLOCKS: usize = 16;
+/// Objects that wait for the scrub after a failed read. Its next pass finds any others.
+const SUSPECTS_MAX: usize = 256;
 /// Longest wait for another node, which asks its own store.
 const FIND_WAIT: Duration = Duration::from_secs(120);
 /// Longest wait for the meta group. It is longer than an election.
@@ -56,11 +58,17 @@ pub struct TierOptions {
     pub cache_bytes_max: Option<u64>,
     /// Least time for which an object stays after the last replica has stopped naming it.
     pub grace: Duration,
+    /// Bytes a second that the scrub reads; 0: it only checks sizes.
+    pub scrub_rate: u64,
 }
 
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Tier(Arc<Shared>);
+
+/// The tier without its cache, which would hide damage from the scrub and lose the blocks of queries to it.
+#[derive(Debug)]
+struct Uncached(Tier);
 
 struct Shared {
     cluster: ClusterId,
@@ -74,6 +82,8 @@ struct Shared {
     is_mounted: AtomicBool,
     /// The last failure that was not one object's, and its time.
     outage: Mutex<Option<(Instant, Refusal)>>,
+    /// The objects in which a read has met damage.
+    suspects: Mutex<Vec<Object>>,
 }
 
 impl Tier {
@@ -91,6 +101,7 @@ impl Tier {
             attached: OnceLock::new(),
             is_mounted: AtomicBool::new(false),
             outage: Mutex::default(),
+            suspects: Mutex::default(),
         }))
     }
 
@@ -105,6 +116,18 @@ impl Tier {
 
     pub fn grace(&self) -> Duration {
         self.0.options.grace
+    }
+
+    pub fn scrub_rate(&self) -> u64 {
+        self.0.options.scrub_rate
+    }
+
+    pub fn uncached(&self) -> Arc<dyn Objects> {
+        Arc::new(Uncached(self.clone()))
+    }
+
+    pub fn take_suspects(&self) -> Vec<Object> {
+        std::mem::take(&mut *self.0.suspects.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub async fn clear_cache(&self) {
@@ -269,9 +292,44 @@ impl Objects for Tier {
     }
 
     fn forget(&self, object: Object) {
+        let mut suspects = self.0.suspects.lock().unwrap_or_else(PoisonError::into_inner);
+        if suspects.len() < SUSPECTS_MAX && !suspects.contains(&object) {
+            suspects.push(object);
+        }
         let (files, shared) = (self.0.cache.forget(object, 0..block_count(object)), Arc::clone(&self.0));
         RUNTIME.spawn_blocking(move || shared.cache.delete(&files));
     }
+}
+
+impl Objects for Uncached {
+    fn random(&self) -> u64 {
+        self.0.random()
+    }
+
+    fn write<'a>(
+        &'a self,
+        object: Object,
+        parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
+    ) -> LocalBoxFuture<'a, Result<(), Refusal>> {
+        self.0.write(object, parts)
+    }
+
+    fn checksum(&self, object: Object) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
+        self.0.checksum(object)
+    }
+
+    fn read(&self, object: Object, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
+        let (name, end) = (self.0.name_of(object), range.end);
+        let read = move |start: u64| {
+            let block = start..end.min(start + BLOCK_BYTES);
+            self.0.run(move |store| async move { store.read_tiered(name, object.bytes, block).await.map(Vec::from) })
+        };
+        stream::iter(range.step_by(BLOCK_BYTES as usize)).then(read).try_concat().boxed_local()
+    }
+
+    fn prefetch(&self, _: Object) {}
+
+    fn forget(&self, _: Object) {}
 }
 
 impl Shared {

@@ -176,7 +176,7 @@ impl Inner {
                     info!(task = "tier collection", objects = count, "deleted objects that nobody needs")
                 }
                 Ok(()) => {}
-                Err(error) => debug!(%error, "garbage stays in the tier"),
+                Err(error) => warn!(%error, "garbage stays in the tier"),
             }
         }
     }

@@ -98,6 +98,25 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Job {{ $labels.job_id }} keeps failing; see timescaledb_information.job_errors."
+      - alert: MeridianBackupOverdue
+        expr: max by (job) (meridian_backup_period_seconds) > 0
+          unless min by (job) (meridian_backup_age_seconds) < 2 * max by (job) (meridian_backup_period_seconds)
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The backup policy has no backup from its last two periods."
+      - alert: MeridianTierDamaged
+        expr: max by (job) (meridian_tiered_chunks_damaged) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Objects of the tier are missing or damaged; see meridian_information.damage."
+      - alert: MeridianStoreFailing
+        expr: increase(meridian_store_failures_total[1h]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Requests of {{ $labels.instance }} to the {{ $labels.store }} store have failed; see its log."
       - alert: MeridianBackupOld
         expr: min by (job) (meridian_backup_age_seconds) > 2 * 86400
         labels: { severity: warning }

@@ -188,6 +188,52 @@ tests:
             exp_annotations: { summary: "Job 1000 keeps failing; see timescaledb_information.job_errors." }
   - interval: 1m
     input_series:
+      - series: 'meridian_backup_period_seconds{job="meridian",instance="n:5436"}'
+        values: 0+0x30 300+0x90
+    alert_rule_test:
+      - { eval_time: 75m, alertname: MeridianBackupOverdue }
+      - eval_time: 100m
+        alertname: MeridianBackupOverdue
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: warning }
+            exp_annotations: { summary: "The backup policy has no backup from its last two periods." }
+  - interval: 1m
+    input_series:
+      - series: 'meridian_backup_period_seconds{job="meridian",instance="n:5436"}'
+        values: 300+0x120
+      - series: 'meridian_backup_age_seconds{job="meridian",instance="n:5436"}'
+        values: 200+0x30 700+60x90
+    alert_rule_test:
+      - { eval_time: 75m, alertname: MeridianBackupOverdue }
+      - eval_time: 100m
+        alertname: MeridianBackupOverdue
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: warning }
+            exp_annotations: { summary: "The backup policy has no backup from its last two periods." }
+  - interval: 1m
+    input_series:
+      - series: 'meridian_tiered_chunks_damaged{job="meridian",instance="n:5436"}'
+        values: 0+0x30 1+0x30
+    alert_rule_test:
+      - { eval_time: 30m, alertname: MeridianTierDamaged }
+      - eval_time: 55m
+        alertname: MeridianTierDamaged
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: critical }
+            exp_annotations: { summary: "Objects of the tier are missing or damaged; see meridian_information.damage." }
+  - interval: 1m
+    input_series:
+      - series: 'meridian_store_failures_total{job="meridian",instance="n:5436",store="tier"}'
+        values: 0+0x30 1+0x30
+    alert_rule_test:
+      - { eval_time: 30m, alertname: MeridianStoreFailing }
+      - eval_time: 55m
+        alertname: MeridianStoreFailing
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: warning, instance: "n:5436", store: tier }
+            exp_annotations: { summary: "Requests of n:5436 to the tier store have failed; see its log." }
+  - interval: 1m
+    input_series:
       - series: 'meridian_backup_age_seconds{job="meridian",instance="n:5436"}'
         values: 90000+0x30 180000+0x30
     alert_rule_test:

@@ -6,4 +6,5 @@ mod samples;
 mod backups;
 mod locations;
 mod objects;
+mod index;
 mod runners;

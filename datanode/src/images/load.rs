@@ -11,7 +11,7 @@ use meridian_proto::wire::ChunkImage;
 use meridian_proto::wire::image_report::News;
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Refusal, ShardId, Ts, wire};
-use meridian_store::Store;
+use meridian_store::{Store, objects_of};
 use tracing::warn;
 
 use super::background;
@@ -69,6 +69,12 @@ pub(super) async fn run(
 
 impl Call {
     async fn load(self: &Arc<Self>, local: &LocalChunk, image: &ChunkImage) -> Result<(), Refusal> {
+        let (id, cut) = (local.chunk.id, self.cut);
+        if local.shard.call(Lane::Write, move |shard: Shard| async move { Ok(shard.is_restored(id, cut)) }).await? {
+            let bytes = objects_of(image).map(|object| object.bytes).sum();
+            self.reports.tell(id, News::BytesDone(bytes)).await;
+            return Ok(());
+        }
         let manifest = self.store.read(self.cluster, &image.manifest.clone().unwrap_or_default()).await?;
         self.reports.tell(local.chunk.id, News::BytesDone(manifest.len() as u64)).await;
         let source = ManifestOwner { cluster: self.cluster, node: NodeId(image.node), chunk: ChunkId(image.chunk) };

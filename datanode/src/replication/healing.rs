@@ -28,7 +28,7 @@ const RETRY_EVERY: Duration = Duration::from_secs(300);
 /// Interval at which damaged chunks are checked for a new epoch, which may have brought a good replica.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Most damaged replicas in a heartbeat: 256 x 200 bytes = 50 KB.
-const REPORTED_MAX: usize = 256;
+pub(super) const REPORTED_MAX: usize = 256;
 
 pub struct Healer {
     peers: Arc<Peers>,

@@ -11,7 +11,7 @@ use super::peers::Peers;
 use super::throttle::Throttle;
 
 /// Longest time from the start to the first pass.
-const FIRST_AFTER: Duration = Duration::from_secs(600);
+pub(super) const FIRST_AFTER: Duration = Duration::from_secs(600);
 /// Bytes that are counted for each chunk, for its manifest and footers.
 const CHUNK_BYTES: u64 = 64 << 10;
 

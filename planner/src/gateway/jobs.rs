@@ -34,6 +34,7 @@ pub(super) async fn run(context: Arc<GatewayContext>, closing: CancellationToken
     let mut tasks = JoinSet::new();
     tokio::select! {
         () = context.backups.announce_start().then(|()| std::future::pending::<()>()) => {}
+        () = context.backups.expire_restores_for_ever() => {}
         () = follow_leases(&context, &mut tasks, &closing) => {}
         () = async { closing.cancelled().await; sleep(drain).await } => {}
     }

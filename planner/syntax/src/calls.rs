@@ -14,7 +14,7 @@ pub const REFRESH: &str = "refresh_continuous_aggregate";
 pub const REFRESH_POLICY: &str = "policy_refresh_continuous_aggregate";
 
 /// The built-in procedures. A CALL of any other name is one of a user's procedure.
-pub const PROCEDURES: [&str; 27] = [
+pub const PROCEDURES: [&str; 29] = [
     "add_columnstore_policy",
     "attach_chunk",
     "backup_cluster",
@@ -23,6 +23,7 @@ pub const PROCEDURES: [&str; 27] = [
     "convert_to_rowstore",
     "copy_chunk",
     "detach_chunk",
+    "discard_interrupted_restores",
     "drop_backup",
     "merge_chunks",
     "merge_chunks_concurrently",
@@ -37,6 +38,7 @@ pub const PROCEDURES: [&str; 27] = [
     "remove_columnstore_policy",
     "restore_cluster",
     "restore_continuous_aggregate",
+    "restore_database",
     "restore_table",
     "run_job",
     "split_chunk",

@@ -5,6 +5,7 @@ use meridian_proto::catalog::NodeState;
 use meridian_proto::durations::{BOUNDS_US, Durations};
 use meridian_proto::transfer::LAST_BACKUP;
 use meridian_proto::wire::{self, TableUsage};
+use meridian_store::{Purpose, RequestEvent};
 use prometheus::TextEncoder;
 use prometheus::proto::MetricType::{COUNTER, GAUGE, HISTOGRAM};
 use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
@@ -56,7 +57,18 @@ const PLACEMENT_GAUGES: &[PlacementMetric] = &[
     ("meridian_chunks_unavailable", "Chunks without a live primary.", |p| p.unavailable),
     ("meridian_chunks_read_only", "Chunks below their table's min_in_sync_replicas.", |p| p.read_only),
     ("meridian_chunks_to_move", "Chunks with a move or repair that is not done.", |p| p.move_count),
-    ("meridian_copies_damaged", "Damaged copies that no other copy can replace.", |p| p.damaged.len() as u64),
+    ("meridian_copies_damaged", "Damaged copies that no other copy can replace.", |p| {
+        p.damaged.iter().filter(|copy| !copy.is_in_tier).count() as u64
+    }),
+    ("meridian_tiered_chunks_damaged", "Chunks with a missing or damaged object in the tier.", |p| {
+        p.damaged.iter().filter(|copy| copy.is_in_tier).count() as u64
+    }),
+];
+
+const STORE_COUNTERS: &[(&str, &str, RequestEvent)] = &[
+    ("meridian_store_requests_total", "Requests sent to S3, with their repetitions.", RequestEvent::Attempt),
+    ("meridian_store_retries_total", "Repetitions of requests to S3 that failed or hung.", RequestEvent::Retry),
+    ("meridian_store_failures_total", "Requests to S3 or a directory that failed for good.", RequestEvent::Failure),
 ];
 
 const SHARD_GAUGES: &[ShardMetric] = &[
@@ -97,6 +109,9 @@ pub fn render(figures: &Figures, has_quorum: bool, is_ready: bool) -> prometheus
         u8::from(has_quorum).into(),
     );
     all.gauge("meridian_is_ready", "1 if /health/ready?exclude=replicas would answer 200.", u8::from(is_ready).into());
+    for (name, help, event) in STORE_COUNTERS {
+        all.labelled(COUNTER, name, help, by("store", Purpose::ALL.map(|store| (store.name(), store.count(*event)))));
+    }
     figures.usage.process.iter().for_each(|process| all.add_process(process));
     figures.usage.gateway.iter().for_each(|gateway| all.add_gateway(gateway));
     figures.usage.data.iter().for_each(|data| all.add_data(data, &figures.shards));
@@ -174,6 +189,11 @@ impl Families {
         self.labelled(COUNTER, "meridian_job_runs_total", "Runs of a job that have begun.", runs);
         let failures = by("job_id", catalog.jobs().map(|job| (job.id, job.history.failures_in_a_row.into())));
         self.labelled(GAUGE, "meridian_job_consecutive_failures", "Failed runs since a job's last success.", failures);
+        let policy = catalog.jobs().find(|job| job.is_backup_policy()).map(|job| job.schedule.interval);
+        let period_s = policy.map_or(0.0, |every| {
+            (f64::from(every.months) * 30.0 + f64::from(every.days)) * 86400.0 + every.nanoseconds as f64 / 1e9
+        });
+        self.gauge("meridian_backup_period_seconds", "Period of the backup policy; 0 without one.", period_s);
         if let Some(us) = catalog.setting(LAST_BACKUP).and_then(|us| us.parse::<i64>().ok()) {
             let age_s = (now_us() - us).max(0) / 1_000_000;
             self.gauge("meridian_backup_age_seconds", "Age of the state in the last backup.", age_s as f64);

@@ -1,4 +1,4 @@
-//! `meridian restore`: has an empty cluster load a backup.
+//! `meridian restore`: has an empty cluster load a backup, or any cluster one database of it.
 
 use clap::Args;
 use meridian_proto::transfer::TransferKind;
@@ -12,6 +12,7 @@ The cluster's nodes read the backup from their backup.url or restore.url.
 Examples:
   meridian restore
   meridian restore --backup before-migration --replication-factor 1
+  meridian restore --database shop --new-name shop_old
   meridian restore --as-of '2027-01-05 12:02+00' --to postgresql://meridian@10.0.0.1:5433/meridian";
 
 #[derive(Debug, Args)]
@@ -28,6 +29,15 @@ pub struct RestoreArgs {
     /// Copies of each chunk of a hypertable, in place of as many as it had
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
+    /// Restore only this database, beside those that the cluster has
+    #[arg(long, value_name = "NAME", conflicts_with = "replication_factor")]
+    database: Option<String>,
+    /// Another name for that database
+    #[arg(long, value_name = "NAME", requires = "database")]
+    new_name: Option<String>,
+    /// Leave out damaged and unreadable chunks, and name their tables and times
+    #[arg(long)]
+    skip_damaged: bool,
     #[command(flatten)]
     node: AccessNode,
 }
@@ -38,6 +48,12 @@ pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
         ("as_of", args.as_of.clone()),
         ("cluster", args.cluster.clone()),
         ("replication_factor", args.replication_factor.map(|factor| factor.to_string())),
+        ("database", args.database.clone()),
+        ("new_name", args.new_name.clone()),
+        ("skip_damaged", args.skip_damaged.then(|| true.to_string())),
     ];
+    if args.database.is_some() {
+        return args.node.call(TransferKind::DatabaseRestore, "restore_database", &arguments);
+    }
     args.node.call(TransferKind::Restore, "restore_cluster", &arguments)
 }

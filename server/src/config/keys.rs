@@ -37,7 +37,18 @@ pub enum Form {
 }
 
 const ROLES: &[&str] = &["all", "access", "data"];
+const S3_ROLES: &[&str] = &["none", "instance", "web_identity", "container"];
 const LOG_FORMATS: &[&str] = &["pretty", "json"];
+
+/// A key of the section `s3` that one store has for itself.
+const fn of_store(name: &'static str, form: Form) -> Key {
+    let default = match form {
+        Form::Flag => "false",
+        Form::Choice(choices) => choices[0],
+        _ => "",
+    };
+    Key { name, form, default, meaning: "like the key of this name under s3, for this store alone" }
+}
 
 /// All keys.
 pub const KEYS: &[Key] = &[
@@ -307,14 +318,50 @@ pub const KEYS: &[Key] = &[
         name: "backup.timeout",
         form: Form::Duration,
         default: "60s",
-        meaning: "longest wait for one request to the store of backups, which carries at most 8MiB",
+        meaning: "time for which one request to a store of backups is retried; it carries at most 8MiB",
     },
+    Key {
+        name: "backup.key_file",
+        form: Form::Path,
+        default: "",
+        meaning: "keys of backups, the same on every node; the first one encrypts; empty: no encryption",
+    },
+    of_store("backup.endpoint", Form::Url),
+    of_store("backup.region", Form::Text),
+    of_store("backup.access_key_id", Form::Secret),
+    of_store("backup.secret_access_key", Form::Secret),
+    of_store("backup.session_token", Form::Secret),
+    of_store("backup.credentials_file", Form::Path),
+    of_store("backup.role", Form::Choice(S3_ROLES)),
+    of_store("backup.checksums", Form::Flag),
+    of_store("backup.single_deletes", Form::Flag),
     Key {
         name: "restore.url",
         form: Form::Url,
         default: "",
         meaning: "a further store, which is only read; empty: only backup.url",
     },
+    Key {
+        name: "restore.key_file",
+        form: Form::Path,
+        default: "",
+        meaning: "keys of the backups at restore.url; empty: those of backup.key_file",
+    },
+    Key {
+        name: "restore.resume_within",
+        form: Form::Duration,
+        default: "24h",
+        meaning: "time for which an interrupted restore keeps its chunks, so that it can be resumed; 0: not at all",
+    },
+    of_store("restore.endpoint", Form::Url),
+    of_store("restore.region", Form::Text),
+    of_store("restore.access_key_id", Form::Secret),
+    of_store("restore.secret_access_key", Form::Secret),
+    of_store("restore.session_token", Form::Secret),
+    of_store("restore.credentials_file", Form::Path),
+    of_store("restore.role", Form::Choice(S3_ROLES)),
+    of_store("restore.checksums", Form::Flag),
+    of_store("restore.single_deletes", Form::Flag),
     Key {
         name: "tier.url",
         form: Form::Url,
@@ -330,8 +377,8 @@ pub const KEYS: &[Key] = &[
     Key {
         name: "tier.timeout",
         form: Form::Duration,
-        default: "30s",
-        meaning: "longest wait for one request to the tier, which carries at most 8MiB",
+        default: "60s",
+        meaning: "time for which one request to the tier is retried; it carries at most 8MiB",
     },
     Key {
         name: "tier.grace",
@@ -339,6 +386,21 @@ pub const KEYS: &[Key] = &[
         default: "1h",
         meaning: "least time for which an object stays in the tier after its chunk has stopped naming it",
     },
+    Key {
+        name: "tier.scrub_rate",
+        form: Form::Bytes,
+        default: "1MiB",
+        meaning: "bytes a second that a node reads from the tier in search of damage; 0: only sizes are checked",
+    },
+    of_store("tier.endpoint", Form::Url),
+    of_store("tier.region", Form::Text),
+    of_store("tier.access_key_id", Form::Secret),
+    of_store("tier.secret_access_key", Form::Secret),
+    of_store("tier.session_token", Form::Secret),
+    of_store("tier.credentials_file", Form::Path),
+    of_store("tier.role", Form::Choice(S3_ROLES)),
+    of_store("tier.checksums", Form::Flag),
+    of_store("tier.single_deletes", Form::Flag),
     Key {
         name: "s3.endpoint",
         form: Form::Url,
@@ -348,11 +410,36 @@ pub const KEYS: &[Key] = &[
     Key { name: "s3.region", form: Form::Text, default: "", meaning: "region of the bucket; empty: us-east-1" },
     Key { name: "s3.access_key_id", form: Form::Secret, default: "", meaning: "name of the key for S3" },
     Key { name: "s3.secret_access_key", form: Form::Secret, default: "", meaning: "secret of the key for S3" },
+    Key { name: "s3.session_token", form: Form::Secret, default: "", meaning: "token of a temporary key" },
+    Key {
+        name: "s3.credentials_file",
+        form: Form::Path,
+        default: "",
+        meaning: "file like ~/.aws/credentials, in place of a key; it may change while the node runs",
+    },
+    Key {
+        name: "s3.role",
+        form: Form::Choice(S3_ROLES),
+        default: "none",
+        meaning: "role to take in place of a key: that of the machine, of an EKS service account, or of a task or pod",
+    },
+    Key {
+        name: "s3.checksums",
+        form: Form::Flag,
+        default: "false",
+        meaning: "whether uploads carry a SHA-256, which Object Lock demands",
+    },
+    Key {
+        name: "s3.single_deletes",
+        form: Form::Flag,
+        default: "false",
+        meaning: "whether to delete objects one by one, for a server without DeleteObjects",
+    },
     Key {
         name: "s3.instance_role",
         form: Form::Flag,
         default: "false",
-        meaning: "whether to ask the cloud's metadata service for credentials, in place of a key",
+        meaning: "the same as the role instance, which asks the cloud's metadata service",
     },
     Key {
         name: "log.format",

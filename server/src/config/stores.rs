@@ -1,9 +1,11 @@
 //! The keys that say where backups and tiered chunks are, and how to log in there.
 
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use meridian_datanode::TierOptions;
-use meridian_store::{Credentials, Location, Locations, S3Options};
+use meridian_store::{Credentials, KeyRing, Location, Locations, Purpose, S3Options};
 
 use super::layers::Settings;
 use crate::failure::Failure;
@@ -15,8 +17,13 @@ const GRACE_MIN: Duration = Duration::from_secs(1);
 
 /// Checks the keys without opening a store, since a node must start while its store is down.
 pub fn locations(settings: &Settings) -> Result<Locations, Failure> {
-    let of = |key| location(settings, key, "backup.timeout");
-    Ok(Locations { backup: of("backup.url")?, restore: of("restore.url")? })
+    let backup_keys = key_ring(settings, "backup.key_file")?.unwrap_or_default();
+    let restore_keys = key_ring(settings, "restore.key_file")?.unwrap_or_else(|| backup_keys.clone());
+    Ok(Locations {
+        backup: location(settings, Purpose::Backup, "backup.timeout", backup_keys)?,
+        restore: location(settings, Purpose::Restore, "backup.timeout", restore_keys)?,
+        resume_within: Duration::from_millis(settings.count("restore.resume_within")),
+    })
 }
 
 pub fn tier(settings: &Settings) -> Result<Option<TierOptions>, Failure> {
@@ -25,28 +32,98 @@ pub fn tier(settings: &Settings) -> Result<Option<TierOptions>, Failure> {
         return Err(settings.refuse("tier.grace", "must be at least 1s"));
     }
     let cache_bytes_max = Some(settings.count("tier.cache_size")).filter(|bytes| *bytes > 0);
-    Ok(location(settings, "tier.url", "tier.timeout")?.map(|location| TierOptions { location, cache_bytes_max, grace }))
+    let location = location(settings, Purpose::Tier, "tier.timeout", KeyRing::default())?;
+    Ok(location.map(|location| TierOptions {
+        location,
+        cache_bytes_max,
+        grace,
+        scrub_rate: settings.count("tier.scrub_rate"),
+    }))
 }
 
-fn location(settings: &Settings, key: &str, timeout_key: &str) -> Result<Option<Location>, Failure> {
+fn location(
+    settings: &Settings,
+    purpose: Purpose,
+    timeout_key: &str,
+    keys: KeyRing,
+) -> Result<Option<Location>, Failure> {
     let timeout = Duration::from_millis(settings.count(timeout_key));
     if !(TIMEOUT_MIN..=TIMEOUT_MAX).contains(&timeout) {
         return Err(settings.refuse(timeout_key, "must be from 100ms to 1h"));
     }
-    let given = |key: &str| Some(settings.text(key)).filter(|text| !text.is_empty());
-    let options =
-        S3Options { endpoint: given("s3.endpoint"), region: given("s3.region"), credentials: credentials(settings)? };
-    let parsed = given(key).map(|url| Location::parse(&url, &options, timeout)).transpose();
-    parsed.map_err(|reason| settings.refuse(key, &format!("cannot be used: {reason}")))
+    let (key, options) = (format!("{}.url", purpose.name()), s3_options(settings, purpose.name())?);
+    let parsed = given(settings, &key).map(|url| Location::parse(&url, &options, timeout)).transpose();
+    let parsed = parsed.map_err(|reason| settings.refuse(&key, &format!("cannot be used: {reason}")))?;
+    Ok(parsed.map(|location| location.used_for(purpose, keys)))
 }
 
-fn credentials(settings: &Settings) -> Result<Option<Credentials>, Failure> {
-    let key = (settings.secret("s3.access_key_id"), settings.secret("s3.secret_access_key"));
-    match (key, settings.is_on("s3.instance_role")) {
-        ((None, None), has_role) => Ok(has_role.then_some(Credentials::Instance)),
-        (_, true) => Err(settings.refuse("s3.instance_role", "excludes s3.access_key_id and s3.secret_access_key")),
-        ((Some(id), Some(secret)), false) => Ok(Some(Credentials::Keys { id, secret })),
-        ((Some(_), None), false) => Err(settings.refuse("s3.access_key_id", "needs `s3.secret_access_key`")),
-        ((None, Some(_)), false) => Err(settings.refuse("s3.secret_access_key", "needs `s3.access_key_id`")),
+/// The keys of a store's own section, and else those of `s3`. Credentials come from one section as a whole.
+fn s3_options(settings: &Settings, section: &str) -> Result<S3Options, Failure> {
+    let keys = |name: &str| [format!("{section}.{name}"), format!("s3.{name}")];
+    let text = |name: &str| keys(name).iter().find_map(|key| given(settings, key));
+    let is_on = |name: &str| keys(name).iter().any(|key| settings.is_on(key));
+    Ok(S3Options {
+        endpoint: text("endpoint"),
+        region: text("region"),
+        credentials: credentials(settings, section)?.or(credentials(settings, "s3")?),
+        sends_checksums: is_on("checksums"),
+        deletes_singly: is_on("single_deletes"),
+    })
+}
+
+fn credentials(settings: &Settings, section: &str) -> Result<Option<Credentials>, Failure> {
+    let key = |name: &str| format!("{section}.{name}");
+    let ways = [
+        ("access_key_id", access_key(settings, section)?),
+        ("credentials_file", given(settings, &key("credentials_file")).map(|path| Credentials::File(path.into()))),
+        ("role", role(settings, &key("role"))?),
+        ("instance_role", settings.is_on(&key("instance_role")).then_some(Credentials::Instance)),
+    ];
+    let mut ways = ways.into_iter().filter_map(|(name, credentials)| Some((key(name), credentials?)));
+    match (ways.next(), ways.next()) {
+        (Some((first, _)), Some((second, _))) => Err(settings.refuse(&second, &format!("excludes `{first}`"))),
+        (only, _) => Ok(only.map(|(_, credentials)| credentials)),
     }
+}
+
+fn access_key(settings: &Settings, section: &str) -> Result<Option<Credentials>, Failure> {
+    let keys = ["access_key_id", "secret_access_key", "session_token"].map(|name| format!("{section}.{name}"));
+    let [id_key, secret_key, token_key] = &keys;
+    let lacks = |key: &str, needed: &str| Err(settings.refuse(key, &format!("needs `{needed}`")));
+    match keys.each_ref().map(|key| settings.secret(key)) {
+        [None, None, None] => Ok(None),
+        [Some(id), Some(secret), session_token] => Ok(Some(Credentials::Keys { id, secret, session_token })),
+        [Some(_), None, _] => lacks(id_key, secret_key),
+        [None, Some(_), _] => lacks(secret_key, id_key),
+        [None, None, Some(_)] => lacks(token_key, id_key),
+    }
+}
+
+fn role(settings: &Settings, key: &str) -> Result<Option<Credentials>, Failure> {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let role = match settings.text(key).as_str() {
+        "instance" => Ok(Credentials::Instance),
+        "web_identity" => Credentials::web_identity(variable),
+        "container" => Credentials::container(variable),
+        _ => return Ok(None),
+    };
+    role.map(Some).map_err(|reason| settings.refuse(key, &reason))
+}
+
+fn key_ring(settings: &Settings, key: &str) -> Result<Option<KeyRing>, Failure> {
+    let Some(path) = given(settings, key) else { return Ok(None) };
+    let keys = read_private(&path).map_err(|error| error.to_string()).and_then(|text| KeyRing::parse(&text));
+    keys.map(Some).map_err(|reason| settings.refuse(key, &format!("cannot be used: {path}: {reason}")))
+}
+
+fn read_private(path: &str) -> io::Result<String> {
+    match std::fs::metadata(path)? {
+        file if !file.is_file() => Err(io::Error::other("it is no file")),
+        file if file.mode() & libc::S_IRWXO != 0 => Err(io::Error::other("every user has access; run chmod o= on it")),
+        _ => std::fs::read_to_string(path),
+    }
+}
+
+fn given(settings: &Settings, key: &str) -> Option<String> {
+    Some(settings.text(key)).filter(|text| !text.is_empty())
 }

@@ -2,13 +2,17 @@
 
 mod definitions;
 mod faults;
+mod credentials;
+mod encryption;
+mod outages;
+mod partial;
 mod s3;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{Cluster, Node, Sql, meridian};
+use crate::common::{Cluster, Node, Output, Sql, meridian};
 
 /// A folder for backups.
 struct Folder {
@@ -37,6 +41,25 @@ impl Folder {
     fn is_sound(&self) -> bool {
         meridian(&["backup", "verify", "--full", "--set", &self.setting]).code == Some(0)
     }
+}
+
+/// Runs a command of the binary against a node.
+fn call(node: &Node, arguments: &[&str]) -> Output {
+    let to = format!("--to=postgresql://meridian@127.0.0.1:{}/meridian", node.sql_port());
+    meridian(&[arguments, &[to.as_str()]].concat())
+}
+
+/// The value of a series; 0 while it is absent.
+fn metric(node: &Node, series: &str) -> u64 {
+    let (_, page) = node.get("/metrics").unwrap();
+    page.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok()).unwrap_or(0)
+}
+
+fn flip_bit(path: &Path) {
+    let mut bytes = std::fs::read(path).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(path, bytes).unwrap();
 }
 
 const SCHEMA: &[&str] = &[

@@ -112,3 +112,22 @@ async fn objects_on_a_shared_disk_are_whole_or_absent_whenever_commits_come() {
     unfinished.write(pattern(3 << 20)).await.unwrap();
     assert_eq!(store.inventory(CLUSTER).await.unwrap().sizes.len(), 4);
 }
+
+#[tokio::test]
+async fn any_range_of_an_encrypted_object_is_read_back_and_no_block_can_move() {
+    const BLOCK: usize = 64 << 10;
+    let (folder, store) = in_folder().await;
+    let store = Store { keys: crate::KeyRing::parse(&"ab".repeat(32)).unwrap(), ..store };
+    for length in [1, BLOCK, BLOCK + 1, PART, PART + 1] {
+        let object = store.write(CLUSTER, 1, pattern(length)).await.unwrap();
+        assert!(store.inventory(CLUSTER).await.unwrap().has(&object), "{length}");
+        assert!(store.read(CLUSTER, &object).await.unwrap() == pattern(length).to_vec(), "{length}");
+        let tail = store.download(CLUSTER, &object).unchecked(length as u64 / 3..length as u64).await.unwrap();
+        assert!(tail == pattern(length).slice(length / 3..), "{length}");
+    }
+    let object = store.write(CLUSTER, 1, pattern(2 * BLOCK)).await.unwrap();
+    let mut swapped = std::fs::read(file_of(&folder, &object)).unwrap();
+    swapped.rotate_left(BLOCK + 16);
+    std::fs::write(file_of(&folder, &object), swapped).unwrap();
+    assert_eq!(store.probe(CLUSTER, &object).await.unwrap_err().sqlstate(), DATA_CORRUPTED);
+}

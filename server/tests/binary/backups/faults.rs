@@ -115,13 +115,13 @@ async fn a_full_store_keeps_its_backups() {
 }
 
 #[tokio::test]
-async fn a_restore_survives_a_data_node_and_leaves_nothing_when_its_access_node_is_killed() {
+async fn a_restore_survives_a_data_node_and_is_resumed_when_its_access_node_is_killed() {
     let folder = Folder::new();
     let source = Node::start_with(&folder.flags());
     let expected = fill(&source.connect().await).await;
     source.connect().await.run("CALL backup_cluster()").await;
     let mut cluster = Cluster::start_with(1, 2, &[&folder.flags()[..], &["--set", "cluster.dead_after=20s"]].concat());
-    let half = "SELECT chunks_done, chunks FROM meridian_information.backup_progress";
+    let half = "SELECT chunks_done, chunks FROM meridian_information.backup_progress WHERE operation = 'restore'";
     for kills_access_node in [true, false] {
         let (sql, watcher) = (cluster.connect().await, cluster.connect().await);
         cluster.data[1].signal(nix::sys::signal::Signal::SIGSTOP);
@@ -134,7 +134,8 @@ async fn a_restore_survives_a_data_node_and_leaves_nothing_when_its_access_node_
             cluster.data[1].restart();
         });
         assert_eq!(restored.is_err(), kills_access_node, "{restored:?}");
-        cluster.connect().await.wait_for(RUNNING, &["0"]).await;
+        let left: &[&str] = if kills_access_node { &["interrupted restore"] } else { &[] };
+        cluster.connect().await.wait_for("SELECT operation FROM meridian_information.backup_progress", left).await;
     }
     cluster.kill_all();
     cluster.run_all();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::scalar::ScalarValue;
-use meridian_backup::{BackupOptions, Point, Relation, Restored, Runner, TableRestore, Taken};
+use meridian_backup::{BackupOptions, DatabaseRestore, Point, Relation, Restored, Runner, TableRestore, Taken};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::name::Name;
@@ -43,19 +43,20 @@ pub(super) async fn remove(mut call: Call) -> Answer {
     Ok(nothing())
 }
 
-/// `restore_cluster(backup, as_of, replication_factor, cluster)`
+/// `restore_cluster(backup, as_of, replication_factor, cluster, skip_damaged)`
 pub(super) async fn restore_cluster(mut call: Call) -> Answer {
     let runner = call.runner()?;
     let (backup, as_of, copies) = (call.text()?, call.any_time()?, call.integer()?);
     let point = point(backup, as_of, call.text()?)?;
+    let point = Point { skips_damaged: call.flag()? == Some(true), ..point };
     let copies = copies.map(u16::try_from).transpose().map_err(|_| invalid("invalid replication factor"))?;
     call.tell_restored(runner.restore(&point, copies, rewind_progress).await?)
 }
 
-/// `restore_table(table_name, new_name, backup, as_of, cluster, database)`
+/// `restore_table(table_name, new_name, backup, as_of, cluster, database, skip_damaged)`
 pub(super) async fn restore_table(mut call: Call) -> Answer {
     let runner = call.runner()?;
-    let asked = TableRestore {
+    let mut asked = TableRestore {
         table: relation(&call.text()?.ok_or_else(|| invalid("table_name cannot be NULL"))?)?,
         new_name: call.text()?.as_deref().map(relation).transpose()?,
         point: point(call.text()?, call.any_time()?, call.text()?)?,
@@ -65,7 +66,30 @@ pub(super) async fn restore_table(mut call: Call) -> Answer {
         caller: call.catalog.actor.role,
         redirect_sequences,
     };
+    asked.point.skips_damaged = call.flag()? == Some(true);
     call.tell_restored(runner.restore_table(&asked).await?)
+}
+
+/// `restore_database(database, new_name, backup, as_of, cluster, skip_damaged)`
+pub(super) async fn restore_database(mut call: Call) -> Answer {
+    let runner = call.runner()?;
+    let name = call.text()?.ok_or_else(|| invalid("database cannot be NULL"))?;
+    let new_name = call.text()?.unwrap_or_else(|| name.clone());
+    if new_name.is_empty() || new_name.len() > NAME_BYTES_MAX {
+        return Err(invalid(&format!("the name of a database must have 1 to {NAME_BYTES_MAX} bytes")));
+    }
+    let point = point(call.text()?, call.any_time()?, call.text()?)?;
+    let point = Point { skips_damaged: call.flag()? == Some(true), ..point };
+    call.tell_restored(
+        runner.restore_database(&DatabaseRestore { name, new_name, point, rewind: rewind_progress }).await?,
+    )
+}
+
+/// `discard_interrupted_restores()`
+pub(super) async fn discard_restores(call: Call) -> Answer {
+    let count = call.runner()?.discard_interrupted_restores().await?;
+    call.environment.tell("NOTICE", format!("interrupted restores that were discarded: {count}"), None);
+    Ok(nothing())
 }
 
 /// `create_distributed_restore_point(name)`. The function is STRICT, so NULL gives no rows.
@@ -120,13 +144,14 @@ impl Call {
         Ok((snapshot, TimeUs(clock_us())))
     }
 
-    fn tell_restored(&self, Restored { backup, as_of, tables, bytes, notices }: Restored) -> Answer {
+    fn tell_restored(&self, Restored { backup, as_of, tables, bytes, notices, warnings }: Restored) -> Answer {
         let as_of = time(as_of).to_array()?;
         let as_of = meridian_pgtypes::to_text(&SqlType::Timestamptz, &as_of, 0, &self.environment.format);
         let (as_of, plural) = (as_of.unwrap_or_default(), if tables == 1 { "" } else { "s" });
         let summary =
             format!("restored {tables} table{plural} of {bytes} bytes from backup \"{backup}\", as of {as_of}");
         [summary].into_iter().chain(notices).for_each(|notice| self.environment.tell("NOTICE", notice, None));
+        warnings.into_iter().for_each(|warning| self.environment.tell("WARNING", warning, None));
         Ok(nothing())
     }
 }
@@ -139,7 +164,7 @@ fn point(backup: Option<String>, as_of: Option<TimeUs>, cluster: Option<String>)
         invalid(&format!("invalid cluster id \"{id}\"")).with_hint("meridian_information.backups shows the ids.")
     };
     let cluster = cluster.map(|id| id.parse().map_err(|_| unreadable(&id))).transpose()?;
-    Ok(Point { backup, as_of, cluster })
+    Ok(Point { backup, as_of, cluster, skips_damaged: false })
 }
 
 fn relation(written: &str) -> Result<Relation, SqlError> {

@@ -1,0 +1,55 @@
+//! The chunks that a running backup has uploaded, saved for the next backup in case this one fails (R51).
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use meridian_proto::Refusal;
+use meridian_proto::command::Command;
+use meridian_proto::wire::{BackupContents, ChunkImage, StoredObject};
+use meridian_store::objects_of;
+use prost::Message;
+use tracing::warn;
+
+use crate::runner::deadline;
+use crate::writer::StoreWriter;
+
+/// The setting that names the last checkpoint. A catalog that has it belongs to the timeline of its chunks.
+const CHECKPOINT: &str = "backup.checkpoint";
+/// Bytes that a backup uploads for each byte of its checkpoints, which so add a tenth at most.
+pub(crate) const UPLOAD_RATIO: u64 = 10;
+
+impl StoreWriter<'_> {
+    /// Saves those of the images that no complete backup has. Returns the checkpoint's size.
+    pub async fn write_checkpoint(&self, mut images: Vec<ChunkImage>, is_full: bool) -> Result<u64, Refusal> {
+        let complete = self.listing.last_number();
+        images.retain(|image| objects_of(image).any(|object| object.number > complete));
+        let contents = BackupContents { images, ..BackupContents::default() };
+        let object = self.store.write(self.cluster, self.lease.number, contents.encode_to_vec().into()).await?;
+        let value = Some(format!("{is_full} {}", BASE64_STANDARD.encode(object.encode_to_vec())));
+        self.runner
+            .cluster
+            .meta
+            .propose(Command::SetSetting { name: CHECKPOINT.to_owned(), value }, deadline())
+            .await?;
+        Ok(object.bytes)
+    }
+
+    /// The images of a failed backup, unless a collector has run since. That collector may still be deleting them.
+    pub async fn read_checkpoint(&self, is_full: bool) -> Vec<ChunkImage> {
+        let object = self.last_checkpoint(is_full).filter(|object| object.number > self.listing.last_number());
+        let Some(object) = object else { return Vec::new() };
+        let bytes = self.store.read(self.cluster, &object).await.unwrap_or_else(|error| {
+            warn!(%error, "the interrupted backup is not resumed");
+            Vec::new()
+        });
+        let mut images = BackupContents::decode(bytes.as_slice()).unwrap_or_default().images;
+        images.retain(|image| objects_of(image).all(|object| self.ownership.is_exclusive(object.number)));
+        images
+    }
+
+    /// A full backup resumes only a full one, since any other shares objects with earlier backups.
+    fn last_checkpoint(&self, is_full: bool) -> Option<StoredObject> {
+        let view = self.runner.cluster.catalog.current();
+        let (was_full, object) = view.setting(CHECKPOINT)?.split_once(' ')?;
+        let object = StoredObject::decode(BASE64_STANDARD.decode(object).ok()?.as_slice()).ok()?;
+        (was_full.parse::<bool>().ok()? || !is_full).then_some(object)
+    }
+}

@@ -1,0 +1,110 @@
+//! Finds the interrupted restore that a new one continues, and discards those that nobody will continue (R51).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use meridian_client::cluster::CatalogView;
+use meridian_proto::Refusal;
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::release::ClusterVersion;
+use meridian_proto::time_mark::TimeMark;
+use meridian_proto::transfer::{Resumption, TransferStep};
+use meridian_proto::workspace::{WorkspaceStep, workspace_of};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::choose::Source;
+use crate::runner::{Runner, deadline};
+
+/// Longest wait for an equal restore to end. That of a canceled statement ends in the background.
+const ENDING_WAIT: Duration = Duration::from_secs(5);
+/// Pause between two looks for expired restores.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+impl Runner {
+    /// Identifies a restore into `target`, and gives it `oid_count` OIDs: those of its interrupted run, or new ones.
+    pub(crate) async fn resumption(
+        &self,
+        source: &Source,
+        mark: TimeMark,
+        target: &str,
+        oid_count: u32,
+    ) -> Result<Resumption, Refusal> {
+        let (backup, finished) = (&source.backup, source.backup.descriptor.finished);
+        let key = format!("{} {} {finished} {} {oid_count} {target}", backup.cluster, backup.number(), mark.snapshot);
+        let mut views = self.cluster.catalog.subscribe();
+        let has_ended = async { views.wait_for(|view| find(view, &key, false).is_none()).await.is_ok() };
+        // The catalog rejects whichever of two running restores comes second.
+        let _ = tokio::time::timeout(ENDING_WAIT, has_ended).await;
+        if let Some(interrupted) = find(&self.cluster.catalog.current(), &key, true).filter(|_| self.resumes()) {
+            return Ok(interrupted);
+        }
+        if oid_count == 0 {
+            return Ok(Resumption { key, first_oid: 0 });
+        }
+        match self.cluster.meta.propose(Command::AllocateOids { count: oid_count }, deadline()).await? {
+            (Reply::Oid(first_oid), _) => Ok(Resumption { key, first_oid }),
+            _ => Err(Refusal::Protocol("the catalog gave no OIDs".to_owned())),
+        }
+    }
+
+    pub(crate) fn resumes(&self) -> bool {
+        !self.locations.resume_within.is_zero()
+            && self.cluster.catalog.current().cluster_version() >= ClusterVersion::SECOND
+    }
+
+    /// Frees the chunks of all interrupted restores, and returns how many restores there were.
+    pub async fn discard_interrupted_restores(&self) -> Result<usize, Refusal> {
+        let workspaces = interrupted(&*self.cluster.confirmed_view(deadline()).await?);
+        for workspace in &workspaces {
+            self.discard(*workspace).await?;
+        }
+        Ok(workspaces.len())
+    }
+
+    /// Discards each interrupted restore that this node has seen for `restore.resume_within`, or that blocks a drain.
+    pub async fn expire_restores_for_ever(&self) {
+        let mut seen = BTreeMap::<u32, Instant>::new();
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let view = self.cluster.catalog.current();
+            let workspaces = interrupted(&view);
+            seen.retain(|workspace, _| workspaces.contains(workspace));
+            for workspace in workspaces {
+                let age = seen.entry(workspace).or_insert_with(Instant::now).elapsed();
+                if age >= self.locations.resume_within || blocks_drain(&view, workspace) {
+                    match self.discard(workspace).await {
+                        Ok(()) => info!(workspace, "discarded an interrupted restore"),
+                        Err(error) => warn!(workspace, %error, "an interrupted restore is not discarded yet"),
+                    }
+                }
+            }
+        }
+    }
+
+    async fn discard(&self, oid: u32) -> Result<(), Refusal> {
+        let command = Command::Workspace { oid, step: WorkspaceStep::Transfer(TransferStep::Discard) };
+        match self.cluster.meta.propose(command, deadline()).await {
+            // The restore was resumed or discarded meanwhile.
+            Ok(_) | Err(Refusal::Aborted(_)) => Ok(()),
+            Err(refusal) => Err(refusal),
+        }
+    }
+}
+
+fn find(view: &CatalogView, key: &str, is_interrupted: bool) -> Option<Resumption> {
+    let workspaces = view.workspaces().filter(|workspace| workspace.is_interrupted_restore() == is_interrupted);
+    let mut resumptions = workspaces.filter_map(|workspace| workspace.transfer.as_ref()?.resumption.as_ref());
+    resumptions.find(|resumption| resumption.key == key).cloned()
+}
+
+fn interrupted(view: &CatalogView) -> Vec<u32> {
+    view.workspaces().filter(|workspace| workspace.is_interrupted_restore()).map(|workspace| workspace.oid).collect()
+}
+
+/// The chunks of a restore do not move (R37).
+fn blocks_drain(view: &CatalogView, workspace: u32) -> bool {
+    let draining = view.data_nodes().filter(|node| node.standing.is_draining);
+    let mut tables = draining.flat_map(|node| view.chunks_on(node.id)).filter_map(|chunk| view.table(chunk.table));
+    tables.any(|table| workspace_of(&table.namespace) == Some(workspace))
+}
