@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use meridian_proto::{DatabaseId, TransactionId, wire};
@@ -23,7 +24,15 @@ pub struct Activity {
     pub peers: Option<Peers>,
     /// Start of this access node.
     pub started_us: i64,
+    pub directories: NodeDirectories,
     pub usage: Arc<Usage>,
+}
+
+#[derive(Debug, Default)]
+pub struct NodeDirectories {
+    pub data: PathBuf,
+    /// The directory to which statements spill.
+    pub temporary: PathBuf,
 }
 
 /// The connection of a session, as its door offers it to other sessions.
@@ -111,8 +120,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Activity {
-    pub fn new(peers: Peers, started_us: i64) -> Self {
-        Self { clients: Mutex::default(), peers: Some(peers), started_us, usage: Arc::default() }
+    pub fn new(peers: Peers, started_us: i64, directories: NodeDirectories) -> Self {
+        Self { clients: Mutex::default(), peers: Some(peers), started_us, directories, usage: Arc::default() }
     }
 
     /// Signals a session of this node. Returns whether the session got the signal.

@@ -36,6 +36,7 @@ pub enum CatalogType {
     RegclassArray,
     RegtypeArray,
     NameArray,
+    CharArray,
     /// The type of functions that return nothing.
     Void,
     /// The name of a cursor.
@@ -59,7 +60,7 @@ const fn entry(catalog_type: CatalogType, name: &'static str, oid: u32, length: 
     Entry { catalog_type, name, oid, length }
 }
 
-const ENTRIES: [Entry; 23] = [
+const ENTRIES: [Entry; 24] = [
     entry(Oid, "oid", 26, 4),
     entry(Xid, "xid", 28, 4),
     entry(Cid, "cid", 29, 4),
@@ -81,6 +82,7 @@ const ENTRIES: [Entry; 23] = [
     entry(RegclassArray, "regclass[]", 2210, -1),
     entry(RegtypeArray, "regtype[]", 2211, -1),
     entry(CatalogType::NameArray, "name[]", 1003, -1),
+    entry(CatalogType::CharArray, "\"char\"[]", 1002, -1),
     entry(Void, "void", 2278, 4),
     entry(CatalogType::Refcursor, "refcursor", 1790, -1),
 ];
@@ -144,7 +146,7 @@ impl CatalogType {
         match self {
             Name | Char | NodeTree | Void | Self::Refcursor => DataType::Utf8,
             Int2Vector => list(DataType::Int16),
-            Self::NameArray => list(DataType::Utf8),
+            Self::NameArray | Self::CharArray => list(DataType::Utf8),
             OidVector | OidArray | RegclassArray | RegtypeArray => list(DataType::UInt32),
             _ => DataType::UInt32,
         }
@@ -186,6 +188,7 @@ impl CatalogType {
             RegclassArray => Some(Regclass),
             RegtypeArray => Some(Regtype),
             Self::NameArray => Some(Name),
+            Self::CharArray => Some(Char),
             _ => None,
         }
     }

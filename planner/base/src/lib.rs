@@ -7,6 +7,7 @@ pub mod at_once;
 pub mod error;
 pub mod catalog_types;
 pub mod typed_values;
+pub mod wire_type;
 pub mod outcome;
 pub mod panics;
 pub mod supervision;

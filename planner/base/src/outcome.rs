@@ -15,6 +15,7 @@ use meridian_proto::sqlstate::OUT_OF_MEMORY;
 
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
+use crate::wire_type::WireType;
 
 /// The batches of a result. Dropping the stream cancels the statement on all nodes.
 pub type RowStream = Pin<Box<dyn Stream<Item = Result<RecordBatch, SqlError>> + Send>>;
@@ -30,6 +31,8 @@ pub struct OutputColumn {
     pub enum_oid: Option<u32>,
     /// Type of the records, or arrays of records, that the column has as strings for want of a composite type.
     pub record_type: Option<SqlType>,
+    /// Type on the wire, if its binary form is not that of `sql_type`.
+    pub wire_type: Option<WireType>,
     /// PostgreSQL's type modifier. -1 if the number of digits is not declared, but follows from an expression.
     pub typmod: i32,
     /// OID and attnum of the table's column that this column returns unchanged; 0 and 0 for expressions.
@@ -41,7 +44,8 @@ impl OutputColumn {
     /// The type's `pg_type.oid`.
     #[must_use]
     pub fn type_oid(&self) -> u32 {
-        self.enum_oid.or(self.catalog_type.map(CatalogType::oid)).unwrap_or_else(|| self.sql_type.oid())
+        let own = self.wire_type.as_ref().map(|of| of.oid).or(self.enum_oid);
+        own.or(self.catalog_type.map(CatalogType::oid)).unwrap_or_else(|| self.sql_type.oid())
     }
 
     /// OID of an array's elements, if those are held as texts but have another type.

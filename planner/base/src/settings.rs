@@ -20,6 +20,7 @@ use crate::random::Random;
 pub const SERVER_VERSION: &str = "15.13";
 /// A parameter that only a superuser sets, by ALTER ROLE.
 pub const ROLE_MEMORY: &str = "meridian.role_memory";
+pub const DATA_DIRECTORY: &str = "data_directory";
 
 /// The type of a parameter, which determines how values are checked.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -78,6 +79,7 @@ macro_rules! definitions {
     };
 }
 
+mod facts;
 mod inert;
 pub mod listing;
 
@@ -165,7 +167,7 @@ static DEFINITIONS: &[Definition] = definitions! {
 };
 
 fn all_definitions() -> impl Iterator<Item = &'static Definition> {
-    DEFINITIONS.iter().chain(inert::INERT)
+    DEFINITIONS.iter().chain(facts::FACTS).chain(inert::INERT)
 }
 
 static BY_NAME: LazyLock<HashMap<String, &'static Definition>> =
@@ -233,6 +235,7 @@ impl Settings {
     /// The session begins as a role that is no superuser. Its client may not override what superusers have `stored`.
     pub fn begin_limited(&mut self, stored: &[(String, String)]) -> Result<(), SqlError> {
         self.start.insert("is_superuser".to_owned(), "off".to_owned());
+        self.start.remove(DATA_DIRECTORY);
         let wanted = Self::new("", stored)?;
         OF_SUPERUSERS
             .into_iter()
@@ -255,6 +258,9 @@ impl Settings {
     /// The value as SHOW prints it; fails with 42704 for an unknown name.
     pub fn get(&self, name: &str) -> Result<String, SqlError> {
         let key = canonical_key(name);
+        if key == DATA_DIRECTORY && !self.is_on("is_superuser") {
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("must be superuser to examine \"{key}\"")));
+        }
         self.find(&key).ok_or_else(|| unrecognized(name))
     }
 

@@ -42,6 +42,7 @@ mod standard_usage;
 
 mod call;
 mod privileges;
+mod tool_functions;
 mod functions;
 
 use std::collections::HashMap;

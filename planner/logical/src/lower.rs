@@ -4,6 +4,7 @@
 //! Every column of a statement has a name of its own, so no rule of DataFusion can take one for another.
 
 mod value;
+mod wire_types;
 mod kernels;
 mod closures;
 mod side_effects;

@@ -43,6 +43,7 @@ pub use format::{ByteaOutput, Format};
 pub use interval_style::IntervalStyle;
 pub use meridian_proto::zone::TimeZone;
 pub use records::to_text;
+pub use types::array::parse as split_array;
 pub use types::jsonb::write_string as write_json_string;
 pub use types::numeric::rescale as rescale_numeric;
 pub use types::record::parse as split_record;

@@ -15,7 +15,7 @@ use meridian_backup::Runner;
 use meridian_client::cluster::{Cluster, Transaction, Transactions};
 use meridian_fragment::OperatorPool;
 use meridian_hyperfunctions::string_budget::set_bytes_max;
-use meridian_planner_base::activity::Activity;
+use meridian_planner_base::activity::{Activity, NodeDirectories};
 use meridian_planner_base::advisory::AdvisoryLocks;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::notifications::NotificationBroker;
@@ -57,6 +57,7 @@ pub struct StatementResources {
     pub memory_bytes: usize,
     /// Threads that compute one statement together.
     pub threads: usize,
+    pub data_directory: PathBuf,
     /// Folder for spilled data; empty at the start.
     pub temporary_files: PathBuf,
     pub temporary_bytes_max: u64,
@@ -132,6 +133,8 @@ impl GatewayContext {
         })?;
         let sequences = Arc::new(Sequences::new(cluster.clone(), node));
         let peers = Peers { cluster: cluster.clone(), node };
+        let directories =
+            NodeDirectories { data: resources.data_directory.clone(), temporary: resources.temporary_files.clone() };
         let backups = Runner { cluster: cluster.clone(), transactions: transactions.clone(), node, locations };
         Ok(Arc::new(Self {
             cluster,
@@ -151,7 +154,7 @@ impl GatewayContext {
             table_locks: Arc::new(TableLocks::new(peers.clone())),
             notifications: Arc::new(NotificationBroker::new(peers.clone(), memory_bytes)),
             sequences,
-            activity: Arc::new(Activity::new(peers, clock_us())),
+            activity: Arc::new(Activity::new(peers, clock_us(), directories)),
             queries: Arc::new(AtomicU64::new(1)),
             limited: Arc::default(),
         }))

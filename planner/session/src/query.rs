@@ -1,6 +1,7 @@
 //! SELECT. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
 
 mod lazy;
+mod binary_form;
 pub(crate) mod cursors;
 pub(crate) mod columns;
 pub(crate) mod explain;
@@ -21,6 +22,7 @@ use meridian_planner_catalog::backups::Backups;
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::{Overlay, Past, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
+use meridian_planner_logical::functions::identifiers::keep_oids;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_logical::row_expressions::constant_of;
@@ -390,7 +392,10 @@ impl Session {
     ) -> Result<PlannedQuery, SqlError> {
         let (locks_rows, plan, columns) = {
             let planning = Planning::new(&self.gateway.base, environment, catalog).with_parameters(parameters);
-            let planned = planning.query(query)?;
+            let mut planned = planning.query(query)?;
+            if !self.code.is_nested() {
+                keep_oids(&mut planned.plan, &self.binary_columns);
+            }
             let columns = traced_columns(&planned.plan, planned.columns.clone());
             check(cancel)?;
             (planned.locks_rows, planning.optimize(planned)?, columns)

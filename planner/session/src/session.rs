@@ -20,7 +20,7 @@ use meridian_planner_base::notifications::SessionNotifications;
 use meridian_planner_base::outcome::{Notice, Notices, Outcome, OutputColumn};
 use meridian_planner_base::panics::caught;
 use meridian_planner_base::role_memory::limit_kib;
-use meridian_planner_base::settings::{ROLE_MEMORY, Settings};
+use meridian_planner_base::settings::{DATA_DIRECTORY, ROLE_MEMORY, Settings};
 use meridian_planner_catalog::actor::Actor;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
@@ -94,6 +94,8 @@ pub struct Session {
     pub(crate) cursors: Cursors,
     pub(crate) cursor_locks: CursorLocks,
     pub(crate) watched: Watched,
+    /// For each column of the running query, whether it is a named OID that the client wants in binary.
+    pub(crate) binary_columns: Vec<bool>,
     /// Number of relations so far that the session could read only with the privileges of a view's owner.
     pub(crate) privileged_reads: Arc<AtomicU64>,
     /// Start of the running statement in microseconds. It lasts over all its attempts.
@@ -119,6 +121,7 @@ impl Session {
         };
         let startup: Vec<_> = startup.into_iter().filter(ours).collect();
         let mut settings = Settings::new(&user, &startup)?;
+        settings.describe(DATA_DIRECTORY, gateway.activity.directories.data.display().to_string());
         settings.inherit_replication_factor(&gateway.cluster.catalog.current());
         let memory_kib = gateway.cluster.catalog.current().role_by_name(&user).map_or(0, |role| limit_kib(&role));
         if settings.number(ROLE_MEMORY) != memory_kib {
@@ -159,6 +162,7 @@ impl Session {
             cursors,
             cursor_locks: CursorLocks::default(),
             watched: Watched::default(),
+            binary_columns: Vec::new(),
             privileged_reads: Arc::default(),
             ticket: 0,
             evaluation: SharedEvaluation::default(),
@@ -284,6 +288,7 @@ impl Session {
         cancel: CancellationToken,
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
         Box::pin(async move {
+            let binary_columns = std::mem::take(&mut self.binary_columns);
             self.check_not_failed(&prepared.statement)?;
             if parameters.len() != prepared.parameters.len() {
                 let (given, wanted) = (parameters.len(), prepared.parameters.len());
@@ -292,7 +297,9 @@ impl Session {
                 return Err(SqlError::new(PROTOCOL_VIOLATION, message));
             }
             self.settings().end_autocommit(true);
+            self.binary_columns = binary_columns;
             let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
+            self.binary_columns.clear();
             self.conclude(&prepared.statement, outcome)
         })
     }

@@ -92,6 +92,7 @@ impl Access {
         let resources = StatementResources {
             memory_bytes: budgets.statements,
             threads: config.sql_threads,
+            data_directory: std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone()),
             temporary_files,
             temporary_bytes_max: config.temporary_bytes_max.min(temporary_space),
         };

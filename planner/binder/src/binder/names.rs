@@ -48,6 +48,9 @@ impl Binder<'_> {
         if let Some(value) = column_of(std::slice::from_ref(self.item(found)), column, false)? {
             return Ok(lifted(value.clone(), found.0));
         }
+        if let Some(value) = self.catalog_column(found, column)? {
+            return Ok(value);
+        }
         let missing = || {
             SqlError::new(UNDEFINED_COLUMN, format!("column {}.{column} does not exist", relation[relation.len() - 1]))
         };
@@ -62,6 +65,11 @@ impl Binder<'_> {
         }
         if let Ok(found) = self.find_item(&[name.to_owned()]) {
             return Ok(self.whole_row(found));
+        }
+        if self.level().items.len() == 1
+            && let Some(value) = self.catalog_column((0, 0), name)?
+        {
+            return Ok(value);
         }
         let last = self.level().items.len().checked_sub(1).filter(|_| name == TABLE_OID);
         if let Some(oid) = last.map(|last| self.table_oid((0, last))).transpose()?.flatten() {

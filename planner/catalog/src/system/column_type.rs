@@ -17,6 +17,8 @@ impl ColumnType {
         let catalog_type = match name {
             "char" => Some(CatalogType::Char),
             "_oid" => Some(CatalogType::OidArray),
+            "_name" => Some(CatalogType::NameArray),
+            "_char" => Some(CatalogType::CharArray),
             name => CatalogType::parse(name),
         };
         if let Some(catalog_type) = catalog_type {

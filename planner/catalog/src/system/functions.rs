@@ -22,6 +22,7 @@ use super::fixed::FunctionRow;
 use super::objects::{StatementObjects, function_by_oid};
 use super::privileges::PRIVILEGES;
 use super::relations::schemas as all_schemas;
+use super::tool_functions::TOOL_FUNCTIONS;
 use super::types::{type_name, type_row};
 use super::values::Value;
 use super::views::{updatable_columns, view_query};
@@ -36,7 +37,7 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
     if let Some(function) = of_session.or_else(|| statements::find(name, catalog)) {
         return Some(function);
     }
-    let function = FUNCTIONS.iter().chain(PRIVILEGES).find(|function| function.name == name)?;
+    let function = FUNCTIONS.iter().chain(PRIVILEGES).chain(TOOL_FUNCTIONS).find(|function| function.name == name)?;
     let objects = StatementObjects::new(catalog.clone());
     Some(Arc::new(of_statement(function, Context { objects, environment: Arc::clone(environment) })))
 }
@@ -253,6 +254,9 @@ static FUNCTIONS: &[Function] = &[
     }),
     strict("to_regproc", &[Text], 1, Of(CatalogType::Regproc), |context, arguments| {
         found(context, arguments, CatalogType::Regproc)
+    }),
+    strict("to_regprocedure", &[Text], 1, Of(CatalogType::Regprocedure), |context, arguments| {
+        found(context, arguments, CatalogType::Regprocedure)
     }),
     strict("to_regnamespace", &[Text], 1, Of(CatalogType::Regnamespace), |context, arguments| {
         found(context, arguments, CatalogType::Regnamespace)

@@ -308,12 +308,12 @@ fn short_name(column: &ColumnRow) -> &'static str {
     type_row(column.type_oid).map_or("", |row| row.name)
 }
 
-fn length(column: &ColumnRow) -> Option<i32> {
+pub(super) fn length(column: &ColumnRow) -> Option<i32> {
     let is_sized = matches!(short_name(column), "varchar" | "bpchar") && column.typmod >= LENGTH_HEADER;
-    is_sized.then_some(column.typmod - LENGTH_HEADER)
+    is_sized.then(|| column.typmod - LENGTH_HEADER)
 }
 
-fn octets(column: &ColumnRow) -> Option<i32> {
+pub(super) fn octets(column: &ColumnRow) -> Option<i32> {
     match length(column) {
         Some(length) => length.checked_mul(CHARACTER_BYTES),
         None => matches!(short_name(column), "text" | "varchar" | "bpchar").then_some(TEXT_BYTES),
@@ -321,7 +321,7 @@ fn octets(column: &ColumnRow) -> Option<i32> {
 }
 
 /// Precision, radix of the precision, and scale of a number.
-fn numeric(column: &ColumnRow) -> (Option<i32>, Option<i32>, Option<i32>) {
+pub(super) fn numeric(column: &ColumnRow) -> (Option<i32>, Option<i32>, Option<i32>) {
     match short_name(column) {
         "int2" => (Some(16), Some(2), Some(0)),
         "int4" => (Some(32), Some(2), Some(0)),
@@ -337,7 +337,7 @@ fn numeric(column: &ColumnRow) -> (Option<i32>, Option<i32>, Option<i32>) {
     }
 }
 
-fn second_digits(column: &ColumnRow) -> Option<i32> {
+pub(super) fn second_digits(column: &ColumnRow) -> Option<i32> {
     let limited = |digits: i32| Some(if digits == ALL_DIGITS { SECOND_DIGITS } else { digits });
     match short_name(column) {
         "date" => Some(0),

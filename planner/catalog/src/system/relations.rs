@@ -89,7 +89,7 @@ pub(super) struct RelationRow {
     pub rows: Option<i64>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ColumnRow {
     /// Number of the column, counted from 1.
     pub number: i16,

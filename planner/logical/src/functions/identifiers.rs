@@ -9,7 +9,7 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, Int64Type, UInt32Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, Expr, LogicalPlan, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
@@ -51,11 +51,26 @@ pub(crate) enum Direction {
 /// The OID for a name, or the text for an OID or a vector.
 pub(crate) fn identify(objects: Arc<dyn Objects>, direction: Direction, catalog_type: CatalogType, of: Expr) -> Expr {
     let signature = Signature::any(1, Volatility::Immutable);
-    ScalarUDF::from(Identify { direction, catalog_type, objects, signature }).call(vec![of])
+    ScalarUDF::from(Identify { keeps_oids: false, direction, catalog_type, objects, signature }).call(vec![of])
 }
 
-#[derive(Debug)]
+/// Makes a result show numbers instead of names in its `binary` columns. Overloaded functions share a name, from which
+/// their OIDs could not be found again.
+pub fn keep_oids(plan: &mut LogicalPlan, binary: &[bool]) {
+    let LogicalPlan::Projection(projection) = plan else { return };
+    for (item, _) in projection.expr.iter_mut().zip(binary).filter(|(_, is_binary)| **is_binary) {
+        if let Expr::Alias(alias) = item
+            && let Expr::ScalarFunction(call) = alias.expr.as_mut()
+            && let Some(named) = call.func.inner().downcast_ref::<Identify>()
+        {
+            call.func = Arc::new(ScalarUDF::from(Identify { keeps_oids: true, ..named.clone() }));
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
 struct Identify {
+    keeps_oids: bool,
     direction: Direction,
     catalog_type: CatalogType,
     objects: Arc<dyn Objects>,
@@ -64,7 +79,7 @@ struct Identify {
 
 impl PartialEq for Identify {
     fn eq(&self, other: &Self) -> bool {
-        (self.direction, self.catalog_type) == (other.direction, other.catalog_type)
+        (self.direction, self.catalog_type, self.keeps_oids) == (other.direction, other.catalog_type, other.keeps_oids)
             && Arc::ptr_eq(&self.objects, &other.objects)
     }
 }
@@ -137,6 +152,9 @@ impl Identify {
             return write_vectors(values);
         }
         let oids = cast(values, &DataType::UInt32)?;
+        if self.keeps_oids {
+            return Ok(cast(&oids, &DataType::Utf8)?);
+        }
         let write = |oid: u32| -> Result<String, SqlError> {
             if oid == 0 {
                 return Ok("-".to_owned());

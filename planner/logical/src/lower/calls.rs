@@ -17,12 +17,9 @@ use super::numbers::merged;
 use super::texts::padded;
 use super::value::Typed;
 use super::verbatim::BUILT;
+use super::wire_types::oid_of;
 use super::{Frame, Lowering, Result, Value, lost};
 
-/// The OIDs of the types `record`, `record[]` and `unknown`.
-const RECORD: u32 = 2249;
-const RECORDS: u32 = 2287;
-const UNKNOWN: u32 = 705;
 /// Most digits behind the point for which a rounded decimal stays a decimal.
 const SCALE_MAX: i32 = 18;
 
@@ -374,20 +371,6 @@ fn has_numerics(data_type: &DataType) -> bool {
         DataType::List(item) => has_numerics(item.data_type()),
         DataType::Struct(fields) => fields.iter().any(|field| has_numerics(field.data_type())),
         other => matches!(*other, DataType::Decimal128(..) | UNLIMITED),
-    }
-}
-
-fn oid_of(of: &Type) -> u32 {
-    match (of, of.catalog_type()) {
-        (_, Some(of)) => of.oid(),
-        (Type::Unknown, _) => UNKNOWN,
-        _ if let Some(oid) = of.enum_oid() => oid,
-        _ if of.composite().is_some() => of.sql_type(None).oid(),
-        (Type::Record(_), _) => RECORD,
-        (Type::Char, _) => meridian_proto::SqlType::Char(1).oid(),
-        (array, _) if matches!(array.innermost(), Type::Record(_)) => RECORDS,
-        (array, _) if array.element().is_some() => array.innermost().clone().array().sql_type(None).oid(),
-        (other, _) => other.sql_type(None).oid(),
     }
 }
 

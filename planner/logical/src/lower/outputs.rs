@@ -13,6 +13,7 @@ use meridian_planner_binder::types::{Field, Type, Typmod};
 use meridian_proto::SqlType;
 
 use super::value::Typed;
+use super::wire_types::wire_type;
 use super::{Frame, Lowering, Result, Rows, Value, projected};
 use crate::functions::convert::from_text;
 
@@ -154,5 +155,6 @@ pub(super) fn column_of(field: &Field, data_type: &DataType) -> OutputColumn {
     let (name, catalog_type) = (field.name.clone(), field.of.catalog_type());
     let is_anonymous = matches!(field.of.innermost(), Type::Record(_)) && field.of.composite().is_none();
     let record_type = is_anonymous.then(|| field.of.in_routines(None).0);
-    OutputColumn { name, sql_type, catalog_type, enum_oid, record_type, typmod, table_oid: 0, attnum: 0 }
+    let wire_type = wire_type(&field.of);
+    OutputColumn { name, sql_type, catalog_type, enum_oid, record_type, wire_type, typmod, table_oid: 0, attnum: 0 }
 }

@@ -15,7 +15,7 @@ use crate::types::is_space;
 pub(crate) type Element = Option<Vec<u8>>;
 
 /// Splits an array literal into its elements.
-pub(crate) fn parse(input: &[u8]) -> Result<Vec<Element>, ValueError> {
+pub fn parse(input: &[u8]) -> Result<Vec<Element>, ValueError> {
     let mut reader = Reader { input, place: 0 };
     reader.skip_spaces();
     let dimension = reader.dimension()?;

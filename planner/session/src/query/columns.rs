@@ -19,6 +19,7 @@ pub(crate) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
         catalog_type: None,
         enum_oid: None,
         record_type: None,
+        wire_type: None,
         typmod,
         table_oid: 0,
         attnum: 0,

@@ -20,10 +20,12 @@ pub async fn send(
     running: &Running,
     options: &CopyOptions,
     columns: &[OutputColumn],
-    mut rows: RowStream,
+    rows: RowStream,
 ) -> Result<String, Failure> {
     let Connection { wire, session, door, .. } = connection;
     backend::copy_out_response(wire.output(), options.format == CopyFormat::Binary, columns.len());
+    let (binary, mut columns) = (vec![options.format == CopyFormat::Binary; columns.len()], columns.to_vec());
+    let mut rows = session.in_binary_form(&mut columns, &binary, rows);
     let columns: Vec<_> = columns.iter().map(|column| (column.name.clone(), column.sql_type.clone())).collect();
     let mut encoder = CopyEncoder::new(options.clone(), &columns, session.format());
     let encoding = options.encoding.unwrap_or_default();

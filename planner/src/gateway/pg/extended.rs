@@ -272,10 +272,15 @@ impl Connection<'_> {
             self.session.begin_implicit().await;
             self.implicit = true;
         }
+        if let Some(columns) = prepared.columns.as_ref().filter(|all| all.iter().any(|of| of.wire_type.is_some())) {
+            self.session.set_binary_columns(columns, &result_formats(formats, columns.len())?);
+        }
         let outcome = running.watch(self.wire, self.session.execute(prepared, values, running.token())).await;
         let tag = match outcome.map_err(|error| running.explain(error))? {
-            Outcome::Rows { columns, rows, tag, .. } => {
+            Outcome::Rows { mut columns, rows, tag, .. } => {
                 check_columns(prepared.columns.as_deref(), &columns)?;
+                let binary = result_formats(formats, columns.len())?;
+                let rows = self.session.in_binary_form(&mut columns, &binary, rows);
                 let source = RowSource::new(columns, rows, tag);
                 return self.send_some(running, source, formats, rows_max).await;
             }

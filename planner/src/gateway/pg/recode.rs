@@ -111,6 +111,7 @@ mod tests {
             catalog_type: None,
             enum_oid: None,
             record_type: None,
+            wire_type: None,
             typmod: -1,
             table_oid: 0,
             attnum: 0,
