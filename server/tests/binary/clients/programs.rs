@@ -1,4 +1,5 @@
 //! Whole programs. Each script in `programs/` drives one, and prints a transcript, which must be PostgreSQL's.
+//! The scripts of TimescaleDB's libraries run on Meridian alone, and state their answers themselves.
 //! They take minutes together, so only `.ci/clients` installs and runs them.
 
 use std::process::{Command, Stdio};
@@ -27,6 +28,8 @@ fn transcript(mut command: Command, port: u16) -> String {
 
 fn script(name: &str) -> Command {
     let mut command = Command::new(match name.rsplit('.').next() {
+        Some("py") if name.starts_with("pgadmin") => format!("{PROGRAMS}/pgadmin/bin/python"),
+        Some("py") if name.starts_with("timescaledb") => format!("{PROGRAMS}/timescale/bin/python"),
         Some("py") => format!("{PROGRAMS}/python/bin/python"),
         Some("js") => "node".to_owned(),
         Some("rb") => "ruby".to_owned(),
@@ -46,17 +49,25 @@ async fn compare(name: &str) {
     node.assert_no_panic();
 }
 
+async fn run_alone(name: &str) {
+    let node = Node::start();
+    node.connect().await.run("CREATE DATABASE app").await;
+    assert_ne!(transcript(script(name), node.sql_port()), "");
+    node.assert_no_panic();
+}
+
 macro_rules! programs {
-    ($($test:ident: $script:literal,)*) => {$(
+    ($judge:ident; $($test:ident: $script:literal,)*) => {$(
         #[tokio::test]
         #[ignore = "slow; .ci/clients runs it"]
         async fn $test() {
-            compare($script).await;
+            $judge($script).await;
         }
     )*};
 }
 
 programs! {
+    compare;
     alembic_migrates_and_then_finds_no_change: "alembic_test.py",
     django_migrates_inspects_and_runs_its_tests: "django_test.py",
     doctrine_migrates_and_then_finds_no_change: "doctrine_test.php",
@@ -66,12 +77,25 @@ programs! {
     knex_migrates_and_builds_queries: "knex_test.js",
     mikro_orm_migrates_and_generates_entities: "mikro_orm_test.js",
     peewee_migrates_and_generates_models: "peewee_test.py",
+    pg_activity_shows_running_waiting_and_blocking_sessions: "pg_activity_test.py",
+    pgadmin_opens_every_object_and_runs_queries: "pgadmin_test.py",
     pgcli_describes_and_completes: "pgcli_test.py",
+    pgloader_loads_sqlite_and_csv: "pgloader_test.py",
     postgres_exporter_scrapes_without_errors: "exporter_test.py",
+    postgres_js_queries_copies_and_listens: "postgres_js_test.js",
     rails_migrates_dumps_and_loads_its_schema: "rails_test.rb",
     sequel_migrates_and_dumps_its_schema: "sequel_test.rb",
     sequelize_syncs_and_then_finds_no_change: "sequelize_test.js",
+    sqlalchemy_reflects_and_listens_on_asyncpg: "sqlalchemy_async_test.py",
     the_tools_of_postgresql_18_describe_and_dump: "postgresql_18_test.py",
+}
+
+programs! {
+    run_alone;
+    timescaledb_for_dbt_builds_its_models: "timescaledb_dbt_test.py",
+    timescaledb_for_django_migrates_and_queries: "timescaledb_django_test.py",
+    timescaledb_for_python_manages_hypertables_and_jobs: "timescaledb_python_test.py",
+    timescaledb_for_typeorm_synchronizes_and_queries: "timescaledb_typeorm_test.js",
 }
 
 #[tokio::test]

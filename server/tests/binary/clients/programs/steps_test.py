@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 import textwrap
+from collections.abc import Callable
 from pathlib import Path
 
 URL = "postgresql+psycopg://{PGUSER}@{PGHOST}:{PGPORT}/{PGDATABASE}".format(**os.environ)
@@ -44,3 +45,8 @@ def raised(work):
     except Exception as error:
         return type(error).__name__
     raise AssertionError("no error")
+
+
+def expect(name: str, work: Callable[[], object], expected: object) -> None:
+    """A step that PostgreSQL cannot judge, since it needs TimescaleDB."""
+    step(name, lambda: found if (found := work()) == expected else f"FAILED {found!r} instead of {expected!r}")
