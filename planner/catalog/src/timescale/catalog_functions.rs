@@ -108,7 +108,7 @@ const FUNCTIONS: &[Function] = &[
     function("add_compression_policy", Returns::Int4, |call| policies::add(Policy::Compression, call).boxed()),
     function("remove_retention_policy", Returns::Void, |call| policies::remove(Policy::Retention, call).boxed()),
     function("remove_compression_policy", Returns::Bool, |call| policies::remove(Policy::Compression, call).boxed()),
-    procedure("add_columnstore_policy", |call| policies::add(Policy::Compression, call).map_ok(|_| nothing()).boxed()),
+    procedure("add_columnstore_policy", |call| policies::add_columnstore(call).map_ok(|_| nothing()).boxed()),
     procedure("remove_columnstore_policy", |call| {
         policies::remove(Policy::Compression, call).map_ok(|_| nothing()).boxed()
     }),

@@ -5,6 +5,7 @@ mod difference;
 mod refresh;
 mod batches;
 mod create;
+mod add_column;
 mod alter;
 
 use std::sync::Arc;

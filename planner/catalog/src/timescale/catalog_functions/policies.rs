@@ -150,7 +150,16 @@ pub(super) fn check_interval(interval: IntervalMonthDayNano, is_fixed: bool) -> 
 }
 
 /// `add_retention_policy`, `add_compression_policy` and `add_tiering_policy`
-pub(super) async fn add(policy: Policy, mut call: Call) -> Answer {
+pub(super) async fn add(policy: Policy, call: Call) -> Answer {
+    add_named(policy, None, call).await
+}
+
+/// `add_columnstore_policy`. The libraries that call it find its job by the name that newer TimescaleDBs give it.
+pub(super) async fn add_columnstore(call: Call) -> Answer {
+    add_named(Policy::Compression, Some("Columnstore Policy"), call).await
+}
+
+async fn add_named(policy: Policy, name: Option<&str>, mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
     let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
     let age = call.any();
@@ -170,7 +179,7 @@ pub(super) async fn add(policy: Policy, mut call: Call) -> Answer {
     };
     let default = policy.schedule(&table);
     let schedule = Schedule { interval: interval.unwrap_or(default.interval), initial_start, time_zone, ..default };
-    install(&call, Task::try_new(policy, table, &config, &call.catalog)?, schedule, if_not_exists).await
+    install_named(&call, Task::try_new(policy, table, &config, &call.catalog)?, name, schedule, if_not_exists).await
 }
 
 /// `add_continuous_aggregate_policy`
@@ -255,12 +264,17 @@ impl StatementCatalog {
 
 /// Creates the job of a policy. Returns its id, or -1 if the table keeps the policy that it has.
 async fn install(call: &Call, task: Task, schedule: Schedule, if_not_exists: bool) -> Answer {
+    install_named(call, task, None, schedule, if_not_exists).await
+}
+
+async fn install_named(call: &Call, task: Task, name: Option<&str>, schedule: Schedule, if_not_exists: bool) -> Answer {
     let rival = task.rival(None, &call.catalog)?;
     let Task { policy, table, config, .. } = task;
     let Some(existing) = rival else {
         let schedule = Schedule { is_fixed: schedule.initial_start.is_some(), ..schedule };
         check_interval(schedule.interval, schedule.is_fixed)?;
-        let id = create(call, new_job(call, policy, &table, config, schedule).await?).await?;
+        let job = new_job(call, policy, &table, config, schedule).await?;
+        let id = create(call, Job { name: name.map(str::to_owned), ..job }).await?;
         return Ok(ScalarValue::Int32(i32::try_from(id.0).ok()));
     };
     let message = taken(policy, &table, &call.catalog);

@@ -73,6 +73,7 @@ impl DdlExecutor<'_> {
                 Box::pin(self.rename_in_aggregate(aggregate, from, to, catalog)).await?;
                 self.session.store_columns(aggregate.materialization.id, cancel).await
             }
+            [TableAction::AddColumn(new)] => Box::pin(self.add_to_aggregate(aggregate, new, catalog, cancel)).await,
             [index] if is_plain_index(index) => {
                 Box::pin(self.change_one(aggregate.materialization.id, index, cancel)).await
             }
