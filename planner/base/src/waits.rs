@@ -26,6 +26,23 @@ pub async fn blockers(peers: &Peers, pids: Vec<Option<i32>>) -> Result<ListArray
     Ok(ListArray::from_iter_primitive::<Int32Type, _, _>(pids.into_iter().map(|pid| pid.map(of))))
 }
 
+/// The kind of lock that each waiting session waits for, as `wait_event` names it. A node that does not answer is left
+/// out, since sessions are looked at most while something is wrong.
+pub async fn wait_events(peers: &Peers) -> BTreeMap<i32, &'static str> {
+    let tables = peers.all_table_locks().await.unwrap_or_default();
+    let advisory = advisory_waits(peers).await.unwrap_or_default();
+    let rows = transaction_waits(peers, &tables).await;
+    let kinds =
+        [("transactionid", rows), ("advisory", advisory), ("relation", tables.iter().flat_map(table_waits).collect())];
+    kinds.into_iter().flat_map(|(kind, waits)| waits.into_iter().map(move |(waiter, _)| (waiter, kind))).collect()
+}
+
+/// The waits on data nodes, with one holder for each waiter. There are none while a data node does not answer.
+pub async fn transaction_waits(peers: &Peers, tables: &[ListedTableLock]) -> Vec<Wait> {
+    let holders = by_waiter(row_waits(peers, tables).await.unwrap_or_default().into_iter());
+    holders.into_iter().filter_map(|(waiter, holders)| Some((waiter, *holders.first()?))).collect()
+}
+
 /// Whether a session's wait for a table is the latest such wait in a ring. So one session of each ring gives up.
 /// The waits of a node that does not answer are found by a later search.
 pub(crate) async fn is_deadlocked(peers: &Peers, pid: i32) -> bool {

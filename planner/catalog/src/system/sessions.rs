@@ -1,10 +1,13 @@
 //! Views about the sessions of all access nodes. A role sees the details of its own sessions, `pg_monitor` of all.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use arrow::array::RecordBatch;
 use datafusion::common::Result;
 use meridian_client::cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
+use meridian_planner_base::waits::{transaction_waits, wait_events};
 use meridian_proto::DatabaseId;
 use meridian_proto::role::MONITOR;
 use meridian_proto::table_lock::TableLock;
@@ -28,16 +31,22 @@ async fn rows(catalog: &StatementCatalog, view: &str) -> Result<Vec<Named>, SqlE
         let mut seen = std::collections::HashSet::new();
         locks.retain(|lock| seen.insert((lock.pid, lock.key, lock.is_shared)));
         let (tables, whole) = (peers.all_table_locks().await?, catalog.view.whole());
+        let transactions = transaction_lock_rows(&transaction_waits(peers, &tables).await);
         return Ok(locks
             .iter()
             .map(lock_row)
             .chain(tables.iter().filter_map(|lock| table_lock_row(&whole, lock)))
+            .chain(transactions)
             .collect());
     }
-    let sessions = peers.sessions().await?.into_iter();
+    let sessions = peers.sessions().await?;
+    // The session that asks is active itself.
+    let may_wait = sessions.iter().filter(|session| session.state.as_deref() == Some("active")).count() > 1;
+    let events = if may_wait { wait_events(peers).await } else { BTreeMap::new() };
+    let sessions = sessions.into_iter();
     Ok(match view {
         "pg_stat_ssl" => sessions.filter(|session| is_visible(catalog, session)).map(encryption_row).collect(),
-        _ => sessions.map(|session| activity_row(catalog, session)).collect(),
+        _ => sessions.map(|session| activity_row(catalog, events.get(&session.pid).copied(), session)).collect(),
     })
 }
 
@@ -46,7 +55,7 @@ fn is_visible(catalog: &StatementCatalog, session: &SessionActivity) -> bool {
     catalog.actor.acts_as(MONITOR) || role.is_some_and(|role| catalog.actor.acts_as(role.id))
 }
 
-fn activity_row(catalog: &StatementCatalog, session: SessionActivity) -> Named {
+fn activity_row(catalog: &StatementCatalog, lock: Option<&str>, session: SessionActivity) -> Named {
     let database = DatabaseId::of_wire(session.database);
     let mut row = vec![
         ("datid", database.0.into()),
@@ -60,7 +69,13 @@ fn activity_row(catalog: &StatementCatalog, session: SessionActivity) -> Named {
         row.push(("query", "<insufficient privilege>".into()));
         return row;
     }
+    let wait = match session.state.as_deref() {
+        Some("active") => lock.map(|lock| ("Lock", lock)),
+        _ => Some(("Client", "ClientRead")),
+    };
     row.extend([
+        ("wait_event_type", wait.map(|(kind, _)| kind).into()),
+        ("wait_event", wait.map(|(_, event)| event).into()),
         ("client_addr", session.client_address.into()),
         ("client_port", session.client_port.into()),
         ("backend_start", Value::Time(session.connected_us)),
@@ -101,6 +116,22 @@ fn lock_row(lock: &AdvisoryLock) -> Named {
         ("fastpath", false.into()),
         ("waitstart", (!is_granted).then_some(Value::Time(lock.asked_us)).into()),
     ]
+}
+
+/// PostgreSQL shows a wait for a row as one for its holder's transaction. The holder's process number stands for that.
+fn transaction_lock_rows(waits: &[(i32, i32)]) -> Vec<Named> {
+    let locks: BTreeSet<_> = waits.iter().flat_map(|&(waiter, holder)| [(waiter, holder), (holder, holder)]).collect();
+    let row = |(pid, holder): (i32, i32)| -> Named {
+        vec![
+            ("locktype", "transactionid".into()),
+            ("transactionid", holder.cast_unsigned().into()),
+            ("pid", pid.into()),
+            ("mode", if pid == holder { "ExclusiveLock" } else { "ShareLock" }.into()),
+            ("granted", (pid == holder).into()),
+            ("fastpath", false.into()),
+        ]
+    };
+    locks.into_iter().map(row).collect()
 }
 
 fn table_lock_row(whole: &CatalogView, listed: &ListedTableLock) -> Option<Named> {
