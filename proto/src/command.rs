@@ -13,7 +13,7 @@ use crate::object::{Comment, Object, ObjectKind, SequenceRange};
 use crate::placement::PlacementCommand;
 use crate::release::{ClusterVersion, Release};
 use crate::replicas::LogEnd;
-use crate::role::{AccessChange, ObjectName, Role};
+use crate::role::{AccessChange, ObjectName, READ_SERVER_FILES, Role, WRITE_SERVER_FILES};
 use crate::schema::Column;
 use crate::series::SeriesReason;
 use crate::start::Start;
@@ -219,6 +219,7 @@ impl Command {
             | Self::FinishSchemaRename(_)
             | Self::SetCompression(SetCompression { is_by_time_alone: true, .. }) => ClusterVersion::SECOND,
             Self::ExpectSetting { .. } | Self::Replay(_) => ClusterVersion::SECOND,
+            _ if self.names_file_role() => ClusterVersion::SECOND,
             Self::Rehearsal => ClusterVersion::NEXT,
             Self::AlterTable { table, .. } if table.in_sync_min > 1 => ClusterVersion::SECOND,
             Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::AddTables(tables)), .. }
@@ -261,6 +262,18 @@ impl Command {
             _ => Vec::new(),
         };
         columns.into_iter().flatten().map(|column| &column.sql_type).collect()
+    }
+
+    fn names_file_role(&self) -> bool {
+        let is_new = |role: RoleId| [READ_SERVER_FILES, WRITE_SERVER_FILES].contains(&role);
+        match self {
+            Self::CreateRole(role) | Self::AlterRole(role) => role.member_of.iter().any(|group| is_new(group.role)),
+            Self::ChangeAccess { change, .. } => match change {
+                AccessChange::Own(role) => is_new(*role),
+                AccessChange::Grant(grant) | AccessChange::Revoke { grant, .. } => is_new(grant.grantee),
+            },
+            _ => false,
+        }
     }
 
     fn has_row_security(&self) -> bool {

@@ -16,12 +16,14 @@ pub const PUBLIC_SCHEMA_OID: u32 = 2200;
 const PUBLIC_SCHEMA_BIT: u32 = 1 << 31;
 
 /// PostgreSQL's roles that only serve as groups, with their OIDs.
-pub const PREDEFINED: [(RoleId, &str); 5] = [
+pub const PREDEFINED: [(RoleId, &str); 7] = [
     (DATABASE_OWNER, "pg_database_owner"),
     (READ_ALL_DATA, "pg_read_all_data"),
     (WRITE_ALL_DATA, "pg_write_all_data"),
     (MONITOR, "pg_monitor"),
     (SIGNAL_BACKEND, "pg_signal_backend"),
+    (READ_SERVER_FILES, "pg_read_server_files"),
+    (WRITE_SERVER_FILES, "pg_write_server_files"),
 ];
 /// Its only member is the owner of the current database.
 pub const DATABASE_OWNER: RoleId = RoleId(6171);
@@ -29,6 +31,8 @@ pub const READ_ALL_DATA: RoleId = RoleId(6181);
 pub const WRITE_ALL_DATA: RoleId = RoleId(6182);
 pub const MONITOR: RoleId = RoleId(3373);
 pub const SIGNAL_BACKEND: RoleId = RoleId(4200);
+pub const READ_SERVER_FILES: RoleId = RoleId(4569);
+pub const WRITE_SERVER_FILES: RoleId = RoleId(4570);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {

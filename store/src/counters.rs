@@ -8,6 +8,7 @@ pub enum Purpose {
     Backup,
     Restore,
     Tier,
+    Files,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,10 +20,10 @@ pub enum RequestEvent {
     Failure,
 }
 
-static COUNTS: [[AtomicU64; 3]; 3] = [const { [const { AtomicU64::new(0) }; 3] }; 3];
+static COUNTS: [[AtomicU64; 3]; 4] = [const { [const { AtomicU64::new(0) }; 3] }; 4];
 
 impl Purpose {
-    pub const ALL: [Self; 3] = [Self::Backup, Self::Restore, Self::Tier];
+    pub const ALL: [Self; 4] = [Self::Backup, Self::Restore, Self::Tier, Self::Files];
 
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -30,6 +31,7 @@ impl Purpose {
             Self::Backup => "backup",
             Self::Restore => "restore",
             Self::Tier => "tier",
+            Self::Files => "files",
         }
     }
 

@@ -25,6 +25,7 @@ mod claims;
 mod verify;
 mod collector;
 
+mod files;
 mod tier;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ pub use collector::{Garbage, Retention};
 pub use counters::{Purpose, RequestEvent};
 pub use credentials::Credentials;
 pub use encryption::KeyRing;
+pub use files::{FileReader, FileWriter, resolve_links};
 pub use frame::BACKUP_FORMAT_VERSION;
 pub use inventory::Inventory;
 pub use location::{Location, Locations, S3Options, Url};

@@ -24,6 +24,8 @@ use crate::store::{Store, explain, failure};
 pub struct Locations {
     pub backup: Option<Location>,
     pub restore: Option<Location>,
+    /// The prefixes of the URLs that COPY may name.
+    pub files: Vec<Location>,
     /// Time for which an interrupted restore keeps its chunks; zero: not at all.
     pub resume_within: Duration,
 }
@@ -177,6 +179,10 @@ impl Location {
             s3 = s3.with_checksum_algorithm(Checksum::SHA256);
         }
         credentials.apply(s3, connector).map_err(|error| explain(&*error))?.build().map_err(|error| explain(&error))
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        &self.url
     }
 
     /// Buckets on two servers may have the same name.

@@ -1,6 +1,7 @@
 //! Errors of statements with PostgreSQL's fields, as clients receive them.
 
 use meridian_pgtypes::ValueError;
+use meridian_pgtypes::copy::CopyError;
 use meridian_proto::Refusal;
 use meridian_proto::catalog::Table;
 use meridian_proto::compression::CompressionError;
@@ -145,6 +146,15 @@ impl From<Refusal> for SqlError {
         let mut error = Self::new(refusal.sqlstate(), refusal.to_string());
         error.hint = hint_of(refusal);
         error
+    }
+}
+
+impl SqlError {
+    /// An error in the data of a COPY into `table`.
+    #[must_use]
+    pub fn of_copy(error: CopyError, table: &str) -> Self {
+        let context = error.context(table);
+        Self { detail: error.detail, hint: error.hint, context, ..Self::new(error.sqlstate, error.message) }
     }
 }
 

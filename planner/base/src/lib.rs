@@ -8,6 +8,7 @@ pub mod error;
 pub mod catalog_types;
 pub mod typed_values;
 pub mod wire_type;
+pub mod copy_file;
 pub mod outcome;
 pub mod panics;
 pub mod supervision;

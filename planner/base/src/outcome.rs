@@ -14,6 +14,7 @@ use meridian_proto::modifier::Modifier;
 use meridian_proto::sqlstate::OUT_OF_MEMORY;
 
 use crate::catalog_types::CatalogType;
+use crate::copy_file::ParquetOptions;
 use crate::error::SqlError;
 use crate::wire_type::WireType;
 
@@ -71,7 +72,7 @@ pub enum Outcome {
     /// A request for COPY data from the client. The door decodes it, and passes batches to `Session::copy_batch`.
     CopyIn(CopyIn),
     /// Rows as COPY data. The tag is `COPY n`.
-    CopyOut { options: CopyOptions, columns: Vec<OutputColumn>, rows: RowStream },
+    CopyOut { options: CopyOptions, parquet: Option<ParquetOptions>, columns: Vec<OutputColumn>, rows: RowStream },
     /// An empty query string.
     Empty,
 }
@@ -81,6 +82,8 @@ pub struct CopyIn {
     /// Name of the table, for error contexts.
     pub table: String,
     pub options: CopyOptions,
+    /// Whether the data is a Parquet file, which goes to `copy_parquet` undecoded.
+    pub is_parquet: bool,
     /// Names and types of the columns that the client sends, in its order.
     pub columns: Vec<(String, SqlType)>,
     /// Type modifiers of these columns.

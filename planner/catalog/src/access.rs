@@ -81,6 +81,15 @@ impl StatementCatalog {
         if held.has(wanted) { Ok(()) } else { Err(denied("database", name)) }
     }
 
+    pub fn check_file_role(&self, role: meridian_proto::RoleId) -> Result<(), SqlError> {
+        if self.actor.acts_as(role) {
+            return Ok(());
+        }
+        let name = crate::actor::role_name(&self.view, role).unwrap_or_default();
+        let message = format!("must be superuser or have privileges of the {name} role to COPY with a URL");
+        Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message).with_hint("psql's \\copy works for every role."))
+    }
+
     /// Checks for the privilege to cancel or end a session of `user`.
     pub fn check_may_signal(&self, user: &str) -> Result<(), SqlError> {
         let (actor, role) = (&self.actor, self.view.role_by_name(user));

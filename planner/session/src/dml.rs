@@ -31,3 +31,5 @@ mod writable_ctes;
 pub(crate) mod write_statement;
 pub(crate) mod copy;
 pub(crate) mod copy_points;
+pub(crate) mod copy_parquet;
+mod copy_url;

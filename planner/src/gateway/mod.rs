@@ -1,5 +1,5 @@
 //! The gateway, where clients connect. Its four doors share sessions and authorization: PostgreSQL's protocol (`pg`),
-//! `jobs`, `grpc` and `http`. The last two share a `port`, and run each request as a `call` on `columnar` data.
+//! `jobs`, `grpc` and `http`. The last two share a `port`, and run each request as a `call` on `ipc` data.
 //! The `console` shares the port of gRPC and HTTP.
 
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
@@ -11,7 +11,7 @@ pub mod pg;
 pub mod sessions;
 mod workspaces;
 
-mod columnar;
+mod ipc;
 
 mod call;
 

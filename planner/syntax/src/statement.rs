@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use meridian_pgtypes::copy::CopyOptions;
+use meridian_planner_base::copy_file::CopyFile;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::notifications::ListenChange;
 use meridian_proto::constraint::Generated;
@@ -253,6 +254,7 @@ pub struct CopyFrom {
     pub table: Name,
     pub columns: Vec<String>,
     pub options: CopyOptions,
+    pub file: CopyFile,
     /// The condition of WHERE. Rows for which it is not true are skipped.
     pub condition: Option<Arc<ast::Expr>>,
 }
@@ -260,6 +262,7 @@ pub struct CopyFrom {
 #[derive(Clone, Debug)]
 pub struct CopyTo {
     pub source: CopySource,
+    pub file: CopyFile,
     pub options: CopyOptions,
 }
 

@@ -20,6 +20,8 @@ pub enum Form {
     Address,
     /// A list of `host:port`; on a command line and in the environment separated by commas.
     Addresses,
+    /// A list of [`Form::Url`].
+    Urls,
     Path,
     /// A whole number.
     Count,
@@ -362,6 +364,12 @@ pub const KEYS: &[Key] = &[
     of_store("restore.role", Form::Choice(S3_ROLES)),
     of_store("restore.checksums", Form::Flag),
     of_store("restore.single_deletes", Form::Flag),
+    Key {
+        name: "files.urls",
+        form: Form::Urls,
+        default: "",
+        meaning: "prefixes below which COPY reads and writes: file:///shared/directory or s3://bucket/prefix",
+    },
     Key {
         name: "tier.url",
         form: Form::Url,

@@ -283,6 +283,10 @@ fn from_toml(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
             });
             texts.collect::<Result<_, _>>().map(Value::List)
         }
+        (Form::Urls, DeValue::Array(items)) => {
+            let urls: Option<Vec<_>> = items.iter().map(|item| item.get_ref().as_str()).collect();
+            from_text(key, &urls.ok_or("wants a list of URLs")?.join(","))
+        }
         (Form::Count | Form::Bytes | Form::Duration, DeValue::Integer(number)) => {
             u64::from_str_radix(number.as_str(), number.radix())
                 .map(Value::Count)
@@ -300,6 +304,7 @@ fn wanted(form: Form) -> &'static str {
         Form::Text | Form::Address | Form::Path | Form::Choice(_) | Form::Url | Form::Secret => "a text",
         Form::Flag => "true or false",
         Form::Addresses => "a list of addresses",
+        Form::Urls => "a list of URLs",
         Form::Count => "a whole number",
         Form::Bytes => BYTES_WANTED,
         Form::Duration => DURATION_WANTED,
@@ -338,8 +343,11 @@ fn from_text(key: &Key, text: &str) -> Result<Value, String> {
         }
         Form::Flag => text.parse().map(Value::Flag).map_err(|_| format!("wants true or false, not \"{text}\"")),
         // The error must not repeat the text, and `config show` must not get to it.
-        Form::Url if text.contains(['@', '?']) && !text.starts_with("file:///") => {
+        Form::Url | Form::Urls if text.contains(['@', '?']) && !text.starts_with("file:///") => {
             Err("wants a URL without credentials or parameters".to_owned())
+        }
+        Form::Urls => {
+            Ok(Value::List(text.split(',').map(str::trim).filter(|url| !url.is_empty()).map(str::to_owned).collect()))
         }
         Form::Url => Ok(Value::Text(text.to_owned())),
         Form::Secret if text.is_empty() => Ok(Value::Text(String::new())),

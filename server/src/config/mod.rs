@@ -7,6 +7,7 @@
 mod keys;
 mod layers;
 mod memory;
+mod files;
 mod stores;
 mod typed;
 

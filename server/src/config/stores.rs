@@ -22,6 +22,7 @@ pub fn locations(settings: &Settings) -> Result<Locations, Failure> {
     Ok(Locations {
         backup: location(settings, Purpose::Backup, "backup.timeout", backup_keys)?,
         restore: location(settings, Purpose::Restore, "backup.timeout", restore_keys)?,
+        files: super::files::prefixes(settings, &s3_options(settings, "s3")?)?,
         resume_within: Duration::from_millis(settings.count("restore.resume_within")),
     })
 }

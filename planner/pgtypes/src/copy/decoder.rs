@@ -9,6 +9,7 @@ use super::binary::{BinaryReader, row_too_long};
 use super::error::CopyError;
 use super::fields::{Fields, is_null};
 use super::hints;
+use super::hints::{MAGIC_BYTES, of_magic};
 use super::lines::{Found, LineScanner};
 use super::options::{CopyFormat, CopyHeader, CopyOptions};
 use super::rows::{ROW_BYTES_MAX, Rows};
@@ -28,6 +29,8 @@ pub struct CopyDecoder {
     rest: Vec<u8>,
     encoding: Encoding,
     failed: Option<CopyError>,
+    /// The first bytes of the data, which tell other file formats.
+    head: Vec<u8>,
 }
 
 enum Reader {
@@ -44,7 +47,7 @@ impl CopyDecoder {
             CopyFormat::Binary => Reader::Binary(BinaryReader::new()),
             CopyFormat::Text | CopyFormat::Csv => Reader::Lines(Box::new(LineReader::new(options))),
         };
-        Self { reader, rows, rest: Vec::new(), encoding, failed: None }
+        Self { reader, rows, rest: Vec::new(), encoding, failed: None, head: Vec::new() }
     }
 
     /// Sets the type modifiers of the columns.
@@ -64,6 +67,7 @@ impl CopyDecoder {
     /// Reads the next slice. After an error, every further call returns that error.
     pub fn push(&mut self, data: &[u8]) -> Result<(), CopyError> {
         self.check()?;
+        self.head.extend(data.iter().take(MAGIC_BYTES - self.head.len()));
         let result = self.read(data, false);
         self.keep_error(result)
     }
@@ -106,8 +110,9 @@ impl CopyDecoder {
         self.failed.clone().map_or(Ok(()), Err)
     }
 
-    fn keep_error(&mut self, result: Result<(), CopyError>) -> Result<(), CopyError> {
-        if let Err(error) = &result {
+    fn keep_error(&mut self, mut result: Result<(), CopyError>) -> Result<(), CopyError> {
+        if let Err(error) = &mut result {
+            error.hint = of_magic(&self.head).filter(|_| error.line <= 2).map(str::to_owned).or(error.hint.take());
             self.failed = Some(error.clone());
         }
         result

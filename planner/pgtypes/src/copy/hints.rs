@@ -8,6 +8,7 @@ use super::options::{CopyFormat, CopyHeader, CopyOptions};
 use super::rows::Rows;
 use crate::encoding::UTF16_HINT;
 
+pub(super) const MAGIC_BYTES: usize = 5;
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// Usual separators, with their form in an option.
 const SEPARATORS: [(char, &str); 4] = [(';', "';'"), ('\t', "E'\\t'"), ('|', "'|'"), (',', "','")];
@@ -30,6 +31,19 @@ pub(super) fn explain(error: &mut CopyError, line: &[u8], options: &CopyOptions,
 #[cold]
 pub(super) fn of_endless_row(is_in_quotes: bool, line: u64) -> Option<String> {
     is_in_quotes.then(|| format!("A quote in the row that begins at line {line} is never closed."))
+}
+
+/// The hint for data that begins like another kind of file.
+pub(super) fn of_magic(head: &[u8]) -> Option<&'static str> {
+    match head {
+        b"PAR1\x15" => Some("The data is a Parquet file. Use the option FORMAT parquet."),
+        [0x1f, 0x8b, ..] => Some("The data is compressed with gzip. Decompress it, or use `meridian load`."),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => {
+            Some("The data is compressed with zstd. Decompress it, or use `meridian load`.")
+        }
+        [b'P', b'K', 3, 4, ..] => Some("The data is a ZIP archive or a spreadsheet. Extract it, or save it as CSV."),
+        _ => None,
+    }
 }
 
 fn of_bytes(line: &[u8]) -> Option<&'static str> {

@@ -9,9 +9,11 @@ use meridian_pgtypes::copy::{CopyFormat, CopyOptions};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, Outcome};
 use meridian_planner_binder::table_columns::{positions, why_generated};
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_syntax::statement::Query;
 use meridian_planner_syntax::statement::{CopyFrom, CopySource, CopyTo};
+use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUERY_CANCELED};
@@ -30,14 +32,15 @@ use crate::stream::check;
 pub(crate) struct CopyState {
     pub(super) writer: TableWriter,
     pub(super) maker: RowMaker,
-    /// The statement, if a volatile function of a default or of WHERE reads its table.
-    reading: Option<Box<CopyFrom>>,
+    pub(super) statement: Box<CopyFrom>,
+    /// Whether a volatile function of a default or of WHERE reads the table.
+    pub(super) reads_table: bool,
     /// Whether an error ends the COPY. A loader may instead repeat the batch without its bad rows.
     is_whole: bool,
 }
 
 impl WriteExecutor<'_> {
-    pub(crate) async fn copy_from(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
+    pub(super) async fn start_copy(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<CopyIn, SqlError> {
         self.session.check_may_write("COPY FROM")?;
         let options = self.copy_options(&copy.options)?;
         let (snapshot, catalog) = self.session.snapshot_to_write(&copy.table, cancel).await?;
@@ -55,20 +58,14 @@ impl WriteExecutor<'_> {
         };
         let columns = given.iter().map(column).collect();
         let modifiers = given.iter().map(|position| table.schema.columns[*position].modifier).collect();
-        let planning = Planning::new(&self.session.gateway.base, self.session.environment(), &catalog);
-        let condition = CopyCondition::try_new(copy, &table, &planning)?;
-        let condition_reads = condition
-            .iter()
-            .flat_map(|condition| &condition.called)
-            .any(|name| self.session.reads_table(RowCode::Routine(name), &table, &catalog));
-        let maker = RowMaker::new(Arc::clone(&table), given, &planning)?.with_condition(condition);
-        let reading = (condition_reads || self.defaults_read(&maker, &catalog)).then(|| Box::new(copy.clone()));
+        let (maker, reads_table) = self.copy_row_maker(copy, &table, given, &catalog)?;
         self.begin_events(&catalog, &table, &[TriggerEvent::Insert], &[]).await?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let name = table.name.clone();
         let writer = TableWriter::new(table, snapshot, None, &catalog, cancel);
-        self.session.copy = Some(CopyState { writer, maker, reading, is_whole: false });
-        Ok(Outcome::CopyIn(CopyIn { table: name, options, columns, modifiers }))
+        self.session.copy =
+            Some(CopyState { writer, maker, statement: Box::new(copy.clone()), reads_table, is_whole: false });
+        Ok(CopyIn { table: name, options, is_parquet: copy.file.parquet.is_some(), columns, modifiers })
     }
 
     /// The options, completed by the encoding of the data.
@@ -79,6 +76,25 @@ impl WriteExecutor<'_> {
             return Err(SqlError::unsupported(message).with_hint("Use ENCODING 'UTF8'."));
         }
         Ok(CopyOptions { encoding: Some(encoding), ..options.clone() })
+    }
+
+    /// Also returns the value of [`CopyState::reads_table`].
+    pub(super) fn copy_row_maker(
+        &mut self,
+        copy: &CopyFrom,
+        table: &Arc<Table>,
+        given: Vec<usize>,
+        catalog: &StatementCatalog,
+    ) -> Result<(RowMaker, bool), SqlError> {
+        let planning = Planning::new(&self.session.gateway.base, self.session.environment(), catalog);
+        let condition = CopyCondition::try_new(copy, table, &planning)?;
+        let condition_reads = condition
+            .iter()
+            .flat_map(|condition| &condition.called)
+            .any(|name| self.session.reads_table(RowCode::Routine(name), table, catalog));
+        let maker = RowMaker::new(Arc::clone(table), given, &planning)?.with_condition(condition);
+        let reads_table = condition_reads || self.defaults_read(&maker, catalog);
+        Ok((maker, reads_table))
     }
 
     /// Lets a row of the COPY refer to one of a later batch. A loader that skips bad rows needs their errors at once.
@@ -102,10 +118,10 @@ impl WriteExecutor<'_> {
     }
 
     async fn copy_rows(&mut self, copy: &mut CopyState, batch: &RecordBatch) -> Result<(), SqlError> {
-        let CopyState { writer, maker, reading, is_whole } = copy;
-        let Some(statement) = reading.as_deref().filter(|_| *is_whole) else {
+        let CopyState { writer, maker, statement, reads_table, is_whole } = copy;
+        if !(*reads_table && *is_whole) {
             return self.send_buffered(writer, maker.complete(batch.columns(), batch.num_rows())?).await;
-        };
+        }
         self.begin_single_rows();
         for index in 0..batch.num_rows() {
             check(&writer.cancel)?;
@@ -134,13 +150,17 @@ impl WriteExecutor<'_> {
     pub fn copy_finish(&mut self) -> BoxFuture<'_, Result<u64, SqlError>> {
         Box::pin(async move {
             self.copy_flush().await?;
-            let copy = self.session.copy.take().ok_or_else(no_copy)?;
-            let catalog = copy.writer.catalog.clone();
-            let cancel = copy.writer.cancel.clone();
-            let finished = self.finish(copy.writer).await;
-            let finished = self.end_writes(finished, &catalog, &cancel).await;
+            let finished = self.finish_copy_writes().await;
             self.session.end_copy(finished).await
         })
+    }
+
+    pub(super) async fn finish_copy_writes(&mut self) -> Result<u64, SqlError> {
+        let copy = self.session.copy.take().ok_or_else(no_copy)?;
+        let catalog = copy.writer.catalog.clone();
+        let cancel = copy.writer.cancel.clone();
+        let finished = self.finish(copy.writer).await;
+        self.end_writes(finished, &catalog, &cancel).await
     }
 
     /// Aborts a COPY FROM STDIN without writing anything. Returns the error for a client that gave up itself.
@@ -152,7 +172,11 @@ impl WriteExecutor<'_> {
         })
     }
 
-    pub(crate) async fn copy_to(&mut self, copy: &CopyTo, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
+    pub(super) async fn start_copy_out(
+        &mut self,
+        copy: &CopyTo,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
         let options = self.copy_options(&copy.options)?;
         let none: &[ScalarValue] = &[];
         let outcome = match &copy.source {
@@ -163,13 +187,13 @@ impl WriteExecutor<'_> {
                 if !locks_rows {
                     let rows = self.session.run_plan(plan, None, cancel).await?;
                     let rows = self.session.first_rows(rows).await?;
-                    return Ok(Outcome::CopyOut { options, columns, rows });
+                    return Ok(Outcome::CopyOut { options, parquet: copy.file.parquet, columns, rows });
                 }
                 Box::pin(self.run_query(&Query::of_tree(Arc::clone(query)), none, cancel)).await?
             }
         };
         let Outcome::Rows { columns, rows, .. } = outcome else { return Ok(outcome) };
-        Ok(Outcome::CopyOut { options, columns, rows })
+        Ok(Outcome::CopyOut { options, parquet: copy.file.parquet, columns, rows })
     }
 }
 

@@ -325,8 +325,10 @@ pub(super) fn check_nested(statement: &Statement, is_reader: bool) -> Result<(),
             Begin { .. } | Commit { .. } | Rollback { .. } | Savepoint { .. } | RollbackTo { .. } | Release { .. } => {
                 Err(SqlError::unsupported("this transaction command is not supported in routines"))
             }
+            CopyFrom(copy) if copy.file.url.is_some() && !is_reader => Ok(()),
+            CopyTo(copy) if copy.file.url.is_some() && !is_reader => Ok(()),
             CopyFrom(_) | CopyTo(_) | Declare(_) | DiscardAll => {
-                Err(SqlError::unsupported("COPY, DECLARE and DISCARD ALL are not supported in routines"))
+                Err(SqlError::unsupported("COPY without a URL, DECLARE and DISCARD ALL are not supported in routines"))
             }
             _ if is_reader => Err(SqlError::unsupported("this call of a function may only read").with_hint(
                 "A function that writes must be VOLATILE. It cannot write from a default, a constraint, RETURNING, ON CONFLICT or a cursor.",

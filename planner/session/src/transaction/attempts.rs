@@ -83,6 +83,8 @@ impl Session {
                 self.retry_policy(statement)
             }
             Statement::Explain { statement, .. } if statement.as_write().is_some() => RetryPolicy::Repeated,
+            // Deleted rows must stay if their file cannot be written.
+            Statement::CopyTo(copy) if copy.writes() && copy.file.url.is_some() => RetryPolicy::InTransaction,
             // The write within has its own attempts.
             Statement::CopyTo(copy) if copy.writes() => RetryPolicy::Once,
             Statement::Query(_)

@@ -15,8 +15,8 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_NAME, INVALID_PARAMETER_V
 
 use super::Call;
 use super::statements::only;
-use crate::gateway::columnar::import::{column_type, import};
 use crate::gateway::recording::finish_text;
+use meridian_planner_files::import::{column_type, import};
 
 /// Bad rows that one batch may have. Finding each takes several statements, and more of them mean a wrong program.
 const REJECTED_MAX: usize = 1000;

@@ -24,9 +24,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Call, Caller};
-use crate::gateway::columnar::export;
-use crate::gateway::columnar::import::{import, natural_type};
 use crate::gateway::recording::{example_values, finish_prepared, finish_text};
+use meridian_planner_files::export;
+use meridian_planner_files::import::{import, natural_type};
 
 /// Size of a result's batch. gRPC clients refuse messages above 4 MiB by default.
 const BATCH_BYTES_MAX: usize = 2 << 20;

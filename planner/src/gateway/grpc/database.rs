@@ -16,7 +16,7 @@ use super::status::{report_of, status_of};
 use super::{Pending, open};
 use crate::gateway::call::Call;
 use crate::gateway::call::statements::{Part, Script};
-use crate::gateway::columnar::ipc::{decode_stream, malformed};
+use crate::gateway::ipc::{decode_stream, malformed};
 
 pub struct Service;
 

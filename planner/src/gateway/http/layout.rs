@@ -20,7 +20,7 @@ use ring::digest::{SHA256, digest};
 use super::points::{Group, Protocol, TIME};
 use super::remote_write::{LABELS, with_labels_as_sent};
 use crate::gateway::call::load::{NAME_BYTES_MAX, column_definition, identifier, qualified};
-use crate::gateway::columnar::import::column_type;
+use meridian_planner_files::import::column_type;
 
 /// The column with the hash of a point's tags.
 const SERIES: &str = "_series";

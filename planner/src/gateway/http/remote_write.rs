@@ -278,7 +278,7 @@ mod tests {
     use rand::{Rng, SeedableRng};
 
     use super::*;
-    use crate::gateway::columnar::import::from_texts;
+    use meridian_planner_files::import::from_texts;
 
     fn field(number: u32, contents: impl Into<Vec<u8>>) -> Vec<u8> {
         let mut encoded = Vec::new();

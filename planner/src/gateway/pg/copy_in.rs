@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use bytes::{Bytes, BytesMut};
-use meridian_pgtypes::copy::{CopyDecoder, CopyError, CopyFormat};
+use meridian_pgtypes::copy::{CopyDecoder, CopyFormat};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::CopyIn;
 use meridian_planner_session::Session;
@@ -41,10 +41,11 @@ const DECODER_SHARE_BYTES: usize = 8 << 20;
 /// Receives the data of a COPY, and returns its command tag.
 pub async fn receive(connection: &mut Connection<'_>, running: &Running, copy: CopyIn) -> Result<String, Failure> {
     let Connection { wire, session, door, .. } = connection;
-    let is_binary = copy.options.format == CopyFormat::Binary;
+    let is_binary = copy.is_parquet || copy.options.format == CopyFormat::Binary;
     session.dml().check_copy_as_whole();
     backend::copy_in_response(wire.output(), is_binary, copy.columns.len());
     let transferred = match wire.flush().await {
+        Ok(()) if copy.is_parquet => transfer_parquet(wire, session, running).await,
         Ok(()) => transfer(wire, session, running, copy, Arc::clone(&door.budget)).await,
         Err(error) => Err(error.into()),
     };
@@ -78,7 +79,28 @@ async fn transfer(
     let decoder = decoder.with_modifiers(&copy.modifiers);
     tokio::spawn(decode(decoder, copy.table, budget, blocks, batch_sender));
 
-    let mut stored = std::pin::pin!(store(session, batches));
+    feed_while(wire, running, block_sender, store(session, batches)).await
+}
+
+async fn transfer_parquet(wire: &mut Wire, session: &mut Session, running: &Running) -> Result<(), Failure> {
+    let (block_sender, mut blocks) = mpsc::channel(BLOCKS_MAX);
+    let stored = async {
+        let mut spool = session.dml().create_spool()?;
+        while let Some(block) = blocks.recv().await {
+            spool = spool.append(block).await?;
+        }
+        session.dml().copy_parquet(spool, "the input of COPY".to_owned()).await
+    };
+    feed_while(wire, running, block_sender, stored).await
+}
+
+async fn feed_while(
+    wire: &mut Wire,
+    running: &Running,
+    block_sender: Sender<Bytes>,
+    stored: impl Future<Output = Result<(), SqlError>> + Send,
+) -> Result<(), Failure> {
+    let mut stored = std::pin::pin!(stored);
     tokio::select! {
         biased;
         () = running.stopped() => return Err(running.explain(SqlError::new(QUERY_CANCELED, "canceling statement"))),
@@ -159,7 +181,7 @@ async fn decode(
     while let Some(block) = blocks.recv().await {
         let pushed = match decoder.push(&block) {
             Ok(()) => budget.cover(&mut held, decoder.held_bytes().saturating_sub(DECODER_SHARE_BYTES)).await,
-            Err(error) => Err(refused(error, &table)),
+            Err(error) => Err(SqlError::of_copy(error, &table)),
         };
         if let Err(error) = pushed {
             // Fails if the statement has ended, when nobody reads the error.
@@ -177,7 +199,7 @@ async fn decode(
             Some(batch) => Decoded::Batch(batch, std::mem::take(&mut held)),
             None => Decoded::End,
         });
-        let last = last.map_err(|error| refused(error, &table));
+        let last = last.map_err(|error| SqlError::of_copy(error, &table));
         let is_end = !matches!(last, Ok(Decoded::Batch(..)));
         if batches.send(last).await.is_err() || is_end {
             return;
@@ -194,15 +216,6 @@ async fn store(session: &mut Session, mut batches: Receiver<Result<Decoded, SqlE
         }
     }
     Err(decoder_lost())
-}
-
-fn refused(error: CopyError, table: &str) -> SqlError {
-    let context = error.context(table);
-    let mut refused = SqlError::new(error.sqlstate, error.message);
-    refused.detail = error.detail;
-    refused.hint = error.hint;
-    refused.context = context;
-    refused
 }
 
 #[cfg(test)]

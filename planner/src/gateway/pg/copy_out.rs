@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes};
 use meridian_pgtypes::Encoding;
 use meridian_pgtypes::copy::{CopyEncoder, CopyFormat, CopyOptions};
+use meridian_planner_base::copy_file::ParquetOptions;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, RowStream};
 
@@ -13,6 +14,9 @@ use super::connection::Connection;
 use super::failure::Failure;
 use super::rows::next_batch;
 use super::wire::Wire;
+
+/// Size of a message with a part of a Parquet file.
+const PART_BYTES_MAX: usize = 256 << 10;
 
 /// Sends all rows, and returns the command tag.
 pub async fn send(
@@ -41,6 +45,34 @@ pub async fn send(
     backend::copy_done(wire.output());
     door.counters.rows_sent.add(row_count);
     Ok(format!("COPY {row_count}"))
+}
+
+pub async fn send_parquet(
+    connection: &mut Connection<'_>,
+    running: &Running,
+    options: ParquetOptions,
+    columns: &[OutputColumn],
+    mut rows: RowStream,
+) -> Result<String, Failure> {
+    let Connection { wire, session, door, .. } = connection;
+    let mut encoder = session.dml().parquet_encoder(columns, options)?;
+    backend::copy_out_response(wire.output(), true, columns.len());
+    let mut row_count = 0;
+    while let Some(batch) = next_batch(&mut rows, wire, running).await? {
+        row_count += batch.num_rows() as u64;
+        let bytes;
+        (encoder, bytes) = encoder.write(batch).await?;
+        send_bytes(wire, bytes).await?;
+    }
+    send_bytes(wire, encoder.finish().await?).await?;
+    backend::copy_done(wire.output());
+    door.counters.rows_sent.add(row_count);
+    Ok(format!("COPY {row_count}"))
+}
+
+async fn send_bytes(wire: &mut Wire, bytes: Bytes) -> Result<(), Failure> {
+    let mut parts = bytes.chunks(PART_BYTES_MAX).map(|part| bytes.slice_ref(part)).collect();
+    send_messages(wire, &mut parts, Encoding::default()).await
 }
 
 async fn send_messages(wire: &mut Wire, messages: &mut Vec<Bytes>, encoding: Encoding) -> Result<(), Failure> {

@@ -286,7 +286,10 @@ impl Connection<'_> {
             }
             Outcome::Done { tag } => tag,
             Outcome::CopyIn(copy) => copy_in::receive(self, running, copy).await?,
-            Outcome::CopyOut { options, columns, rows } => {
+            Outcome::CopyOut { parquet: Some(options), columns, rows, .. } => {
+                copy_out::send_parquet(self, running, options, &columns, rows).await?
+            }
+            Outcome::CopyOut { options, parquet: None, columns, rows } => {
                 copy_out::send(self, running, &options, &columns, rows).await?
             }
             Outcome::Empty => {

@@ -57,7 +57,10 @@ impl Connection<'_> {
             Outcome::Rows { columns, rows, tag, .. } => Some(self.send_all(&running, columns, rows, tag).await?),
             Outcome::Done { tag } => Some(tag),
             Outcome::CopyIn(copy) => Some(copy_in::receive(self, &running, copy).await?),
-            Outcome::CopyOut { options, columns, rows } => {
+            Outcome::CopyOut { parquet: Some(options), columns, rows, .. } => {
+                Some(copy_out::send_parquet(self, &running, options, &columns, rows).await?)
+            }
+            Outcome::CopyOut { options, parquet: None, columns, rows } => {
                 Some(copy_out::send(self, &running, &options, &columns, rows).await?)
             }
             Outcome::Empty => None,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_pgtypes::Encoding;
 use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyHeader, CopyOptions, encoding};
+use meridian_planner_base::copy_file::{CopyFile, ParquetCodec, ParquetOptions};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::settings::parse_bool;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
@@ -22,11 +23,9 @@ pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat(&Token::LParen) {
         let source = parse_source(&Cursor::new(cursor.text, cursor.up_to_close()?))?;
         cursor.expect_word("to")?;
-        expect_client(cursor, "STDOUT")?;
-        let options = parse_options(cursor)?;
-        note_misplaced(&options, false);
+        let (file, options) = parse_file(cursor, false)?;
         cursor.expect_end()?;
-        return Ok(Statement::CopyTo(CopyTo { source, options }.into()));
+        return Ok(Statement::CopyTo(CopyTo { source, file, options }.into()));
     }
     let (schema, name) = cursor.qualified()?;
     let columns = parse_columns(cursor)?;
@@ -34,19 +33,42 @@ pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if !is_from {
         cursor.expect_word("to")?;
     }
-    expect_client(cursor, if is_from { "STDIN" } else { "STDOUT" })?;
-    let options = parse_options(cursor)?;
-    note_misplaced(&options, is_from);
+    let (file, options) = parse_file(cursor, is_from)?;
     if is_from {
         let condition = parse_condition(cursor)?;
-        return Ok(Statement::CopyFrom(CopyFrom { table: Name { schema, name }, columns, options, condition }.into()));
+        return Ok(Statement::CopyFrom(
+            CopyFrom { table: Name { schema, name }, columns, options, file, condition }.into(),
+        ));
     }
     if cursor.is_word("where") {
         return Err(SqlError::new(SYNTAX_ERROR, "WHERE clause not allowed with COPY TO"));
     }
     cursor.expect_end()?;
     let source = CopySource::Query(columns_query(&Name { schema, name }, &columns)?);
-    Ok(Statement::CopyTo(CopyTo { source, options }.into()))
+    Ok(Statement::CopyTo(CopyTo { source, file, options }.into()))
+}
+
+/// Reads where the data is, and its options.
+fn parse_file(cursor: &mut Cursor, is_from: bool) -> Result<(CopyFile, CopyOptions), SqlError> {
+    let url = parse_url(cursor, if is_from { "STDIN" } else { "STDOUT" })?;
+    let mut said = parse_options(cursor)?;
+    said.is_parquet |=
+        said.format.is_none() && url.as_ref().is_some_and(|url| url.to_lowercase().ends_with(".parquet"));
+    let is_misplaced =
+        |name: &&String| ["compression", "row_group_size"].contains(&name.as_str()) && (is_from || !said.is_parquet);
+    if let Some(name) = said.names.iter().find(is_misplaced) {
+        return Err(SqlError::new(SYNTAX_ERROR, format!("option \"{name}\" is only for COPY TO with FORMAT parquet")));
+    }
+    let parquet = said.is_parquet.then_some(said.parquet);
+    let options = said.finish()?;
+    if parquet.is_some() && options != CopyOptions::of_format(CopyFormat::Text) {
+        return Err(SqlError::new(
+            SYNTAX_ERROR,
+            "FORMAT parquet takes only the options COMPRESSION and ROW_GROUP_SIZE",
+        ));
+    }
+    note_misplaced(&options, is_from);
+    Ok((CopyFile { url, parquet }, options))
 }
 
 /// Notes the options that only the other direction reads.
@@ -70,11 +92,15 @@ fn parse_source(cursor: &Cursor) -> Result<CopySource, SqlError> {
     classify(tree, cursor).map(|write| CopySource::Write(write.into()))
 }
 
-fn expect_client(cursor: &mut Cursor, stream: &str) -> Result<(), SqlError> {
+fn parse_url(cursor: &mut Cursor, stream: &str) -> Result<Option<String>, SqlError> {
     if cursor.eat_word("stdin") || cursor.eat_word("stdout") {
-        return Ok(());
+        return Ok(None);
     }
-    if cursor.is_word("program") || matches!(cursor.peek(), Some(Token::SingleQuotedString(_))) {
+    let name = cursor.string();
+    if name.as_ref().is_some_and(|name| name.contains("://")) {
+        return Ok(name);
+    }
+    if name.is_some() || cursor.is_word("program") {
         return Err(SqlError::unsupported("COPY to or from a file of the server is not supported")
             .with_hint(format!("Use COPY ... {stream}; psql's \\copy command works for any file of the client.")));
     }
@@ -115,6 +141,8 @@ fn parse_columns(cursor: &mut Cursor) -> Result<Vec<String>, SqlError> {
 struct Said {
     names: Vec<String>,
     format: Option<CopyFormat>,
+    is_parquet: bool,
+    parquet: ParquetOptions,
     delimiter: Option<String>,
     null: Option<String>,
     header: Option<CopyHeader>,
@@ -126,7 +154,7 @@ struct Said {
     encoding: Option<Encoding>,
 }
 
-fn parse_options(cursor: &mut Cursor) -> Result<CopyOptions, SqlError> {
+fn parse_options(cursor: &mut Cursor) -> Result<Said, SqlError> {
     let mut said = Said::default();
     let with = cursor.eat_word("with");
     if cursor.eat(&Token::LParen) {
@@ -144,7 +172,7 @@ fn parse_options(cursor: &mut Cursor) -> Result<CopyOptions, SqlError> {
     } else if with {
         return Err(cursor.error());
     }
-    said.finish()
+    Ok(said)
 }
 
 fn parse_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
@@ -154,8 +182,9 @@ fn parse_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
     match name.as_str() {
         "format" => {
             let format = value(cursor)?;
+            said.is_parquet = format.eq_ignore_ascii_case("parquet");
             said.format = Some(match format.to_ascii_lowercase().as_str() {
-                "text" => CopyFormat::Text,
+                "text" | "parquet" => CopyFormat::Text,
                 "csv" => CopyFormat::Csv,
                 "binary" => CopyFormat::Binary,
                 _ => {
@@ -165,6 +194,12 @@ fn parse_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
                     ));
                 }
             });
+        }
+        "compression" => said.parquet.codec = parse_codec(&value(cursor)?)?,
+        "row_group_size" => {
+            let invalid = || SqlError::new(INVALID_PARAMETER_VALUE, "ROW_GROUP_SIZE must be at least 1000 rows");
+            said.parquet.group_rows_max =
+                value(cursor)?.parse().ok().filter(|rows| *rows >= 1000).ok_or_else(invalid)?;
         }
         "delimiter" => said.delimiter = Some(value(cursor)?),
         "null" => said.null = Some(value(cursor)?),
@@ -182,6 +217,18 @@ fn parse_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
         _ => return Err(SqlError::new(SYNTAX_ERROR, format!("option \"{name}\" not recognized"))),
     }
     Ok(())
+}
+
+fn parse_codec(name: &str) -> Result<ParquetCodec, SqlError> {
+    match name.to_ascii_lowercase().as_str() {
+        "uncompressed" | "none" => Ok(ParquetCodec::Uncompressed),
+        "snappy" => Ok(ParquetCodec::Snappy),
+        "gzip" => Ok(ParquetCodec::Gzip),
+        "zstd" => Ok(ParquetCodec::Zstd),
+        "lz4" | "lz4_raw" => Ok(ParquetCodec::Lz4),
+        _ => Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("COPY compression \"{name}\" not recognized"))
+            .with_hint("Use snappy, zstd, gzip, lz4 or uncompressed.")),
+    }
 }
 
 fn parse_header(cursor: &mut Cursor) -> Result<CopyHeader, SqlError> {

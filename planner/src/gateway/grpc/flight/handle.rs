@@ -7,7 +7,7 @@ use meridian_proto::sqlstate::PROTOCOL_VIOLATION;
 use prost::Message;
 
 use crate::gateway::call::statements::Script;
-use crate::gateway::columnar::ipc::decode_stream;
+use crate::gateway::ipc::decode_stream;
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Handle {

@@ -23,7 +23,7 @@ use super::keys;
 use super::keys::Wanted;
 use crate::gateway::call::Call;
 use crate::gateway::call::load::qualified;
-use crate::gateway::columnar::export;
+use meridian_planner_files::export;
 
 const TABLE: &str = "TABLE";
 const VIEW: &str = "VIEW";

@@ -21,8 +21,8 @@ use super::handle::{Handle, decode, encode};
 use crate::gateway::call::Call;
 use crate::gateway::call::load::{column_definitions, qualified};
 use crate::gateway::call::statements::{Output, Script};
-use crate::gateway::columnar::ipc::{Decoder, Joined, malformed};
 use crate::gateway::grpc::status::of_request;
+use crate::gateway::ipc::{Decoder, Joined, malformed};
 
 type Messages = BoxStream<'static, Result<FlightData, Status>>;
 

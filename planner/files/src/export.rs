@@ -9,7 +9,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_proto::SqlType;
 
-use super::import::{exactly, from_texts, to_texts};
+use crate::import::{exactly, from_texts, to_texts};
 
 /// A field with the SQL type in its metadata.
 pub fn field(name: &str, sql_type: &SqlType) -> Field {
@@ -22,14 +22,18 @@ pub fn schema(columns: &[OutputColumn]) -> SchemaRef {
 
 /// Converts a plan's batch to the [`schema`] of its columns.
 pub fn batch(rows: &RecordBatch, columns: &[OutputColumn], schema: &SchemaRef) -> Result<RecordBatch, SqlError> {
-    let arrays = rows.columns().iter().zip(columns).map(|(array, column)| export(array, &column.sql_type));
+    let arrays = rows
+        .columns()
+        .iter()
+        .zip(columns)
+        .map(|(array, column)| export_as(array, &column.sql_type, &sent_as(&column.sql_type)));
     let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
     Ok(RecordBatch::try_new_with_options(Arc::clone(schema), arrays.collect::<Result<_, _>>()?, &options)?)
 }
 
 /// A numeric without a precision is sent as text, since no Arrow decimal holds all its values. So are the packed
 /// types, whose bytes no client knows.
-fn sent_as(sql_type: &SqlType) -> SqlType {
+pub(crate) fn sent_as(sql_type: &SqlType) -> SqlType {
     match sql_type {
         SqlType::Numeric(None) | SqlType::Packed(_) => SqlType::Text,
         SqlType::Array(element) => SqlType::Array(Box::new(sent_as(element))),
@@ -37,14 +41,13 @@ fn sent_as(sql_type: &SqlType) -> SqlType {
     }
 }
 
-fn export(array: &ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {
-    let sent = sent_as(sql_type);
+pub(crate) fn export_as(array: &ArrayRef, sql_type: &SqlType, sent: &SqlType) -> Result<ArrayRef, SqlError> {
     let (given, wanted) = (array.data_type(), sent.arrow());
     if given.equals_datatype(&wanted)
         || (given.is_string() && wanted.is_string())
         || (given.is_integer() && wanted.is_integer())
     {
-        return exactly(array, &sent);
+        return exactly(array, sent);
     }
-    from_texts(&to_texts(array, sql_type), &sent, &Format::default())
+    from_texts(&to_texts(array, sql_type), sent, &Format::default())
 }

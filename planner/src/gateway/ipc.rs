@@ -16,7 +16,7 @@ use bytes::{Buf, Bytes};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{PROGRAM_LIMIT_EXCEEDED, PROTOCOL_VIOLATION};
 
-use super::import::natural_type;
+use meridian_planner_files::import::natural_type;
 
 /// Size of a batch after its dictionaries, views and NULL columns are expanded: eight times the largest message.
 const EXPANDED_BYTES_MAX: usize = 256 << 20;

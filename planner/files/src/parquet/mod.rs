@@ -1,0 +1,11 @@
+//! Parquet files. All calls block, and memory depends on the size of pages and row groups, not on that of a file.
+
+mod pages;
+mod schema;
+mod values;
+mod reader;
+mod writer;
+
+pub use pages::MemoryBudget;
+pub use reader::{ParquetColumn, ParquetFile, ParquetRows};
+pub use writer::ParquetWriter;

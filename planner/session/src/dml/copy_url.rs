@@ -1,0 +1,115 @@
+//! COPY from and to URLs. One COPY is one transaction, however many files it reads. A written file is whole or absent.
+
+use bytes::Bytes;
+use datafusion::execution::memory_pool::MemoryConsumer;
+use futures::TryStreamExt;
+use meridian_pgtypes::Encoding;
+use meridian_pgtypes::copy::{CopyDecoder, CopyEncoder};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::outcome::{CopyIn, Outcome};
+use meridian_planner_syntax::statement::{CopyFrom, CopyTo};
+use meridian_proto::role::{READ_SERVER_FILES, WRITE_SERVER_FILES};
+use meridian_store::{FileReader, FileWriter};
+use tokio_util::sync::CancellationToken;
+
+use super::copy_parquet::start_blocking;
+use super::executor::WriteExecutor;
+use crate::stream::cancellable;
+
+impl WriteExecutor<'_> {
+    pub(crate) async fn copy_from(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
+        let Some(url) = &copy.file.url else { return self.start_copy(copy, cancel).await.map(Outcome::CopyIn) };
+        self.session.current_catalog().check_file_role(READ_SERVER_FILES)?;
+        let files = cancellable(cancel, Box::pin(self.session.gateway.backups.locations.read_files(url))).await?;
+        let input = Box::pin(self.start_copy(copy, cancel)).await?;
+        self.check_copy_as_whole();
+        for file in files {
+            let copied = match input.is_parquet {
+                true => Box::pin(self.copy_parquet_url(file, cancel)).await,
+                false => Box::pin(self.copy_rows_url(file, &input, cancel)).await,
+            };
+            copied.inspect_err(|_| self.session.copy = None)?;
+        }
+        self.copy_flush().await?;
+        Ok(Outcome::Done { tag: format!("COPY {}", Box::pin(self.finish_copy_writes()).await?) })
+    }
+
+    pub(crate) async fn copy_to(&mut self, copy: &CopyTo, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
+        let Some(url) = &copy.file.url else { return self.start_copy_out(copy, cancel).await };
+        self.session.current_catalog().check_file_role(WRITE_SERVER_FILES)?;
+        let file = cancellable(cancel, Box::pin(self.session.gateway.backups.locations.write_file(url))).await?;
+        let outcome = Box::pin(self.start_copy_out(copy, cancel)).await?;
+        cancellable(cancel, Box::pin(self.write_rows(outcome, file))).await
+    }
+
+    async fn copy_parquet_url(&mut self, mut file: FileReader, cancel: &CancellationToken) -> Result<(), SqlError> {
+        let mut spool = self.create_spool()?;
+        while let Some(part) = cancellable(cancel, file.next_part()).await? {
+            spool = spool.append(part).await?;
+        }
+        self.copy_parquet(spool, file.url()).await
+    }
+
+    async fn copy_rows_url(
+        &mut self,
+        mut file: FileReader,
+        input: &CopyIn,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let decoder = CopyDecoder::new(input.options.clone(), &input.columns, self.session.format());
+        let mut decoder = decoder.with_modifiers(&input.modifiers);
+        let memory = MemoryConsumer::new("COPY").register(&self.session.gateway.runtime.memory_pool);
+        let place = format!("{}, {}", input.table, file.url());
+        while let Some(part) = cancellable(cancel, file.next_part()).await? {
+            let pushed;
+            (pushed, decoder) = start_blocking(move || Ok((decoder.push(&part), decoder))).await?;
+            pushed.map_err(|error| SqlError::of_copy(error, &place))?;
+            memory.try_resize(decoder.held_bytes())?;
+            while let Some(batch) = decoder.take_batch(1) {
+                self.copy_batch(batch).await?;
+            }
+        }
+        while let Some(batch) = decoder.finish().map_err(|error| SqlError::of_copy(error, &place))? {
+            self.copy_batch(batch).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_rows(&mut self, outcome: Outcome, mut file: FileWriter) -> Result<Outcome, SqlError> {
+        let Outcome::CopyOut { options, parquet, columns, mut rows } = outcome else { return Ok(outcome) };
+        let mut row_count = 0;
+        if let Some(parquet) = parquet {
+            let mut encoder = self.parquet_encoder(&columns, parquet)?;
+            while let Some(batch) = rows.try_next().await? {
+                row_count += batch.num_rows();
+                let bytes;
+                (encoder, bytes) = encoder.write(batch).await?;
+                file.write(&bytes).await?;
+            }
+            file.write(&encoder.finish().await?).await?;
+        } else {
+            let columns: Vec<_> = columns.into_iter().map(|column| (column.name, column.sql_type)).collect();
+            let (encoding, mut lines) = (options.encoding.unwrap_or_default(), Vec::new());
+            let mut encoder = CopyEncoder::new(options, &columns, self.session.format());
+            while let Some(batch) = rows.try_next().await? {
+                row_count += batch.num_rows();
+                encoder.encode(&batch, &mut lines);
+                write_lines(&mut file, &mut lines, encoding).await?;
+            }
+            encoder.finish(&mut lines);
+            write_lines(&mut file, &mut lines, encoding).await?;
+        }
+        file.finish().await?;
+        Ok(Outcome::Done { tag: format!("COPY {row_count}") })
+    }
+}
+
+async fn write_lines(file: &mut FileWriter, lines: &mut Vec<Bytes>, encoding: Encoding) -> Result<(), SqlError> {
+    for line in lines.drain(..) {
+        match encoding.is_utf8() {
+            true => file.write(&line).await?,
+            false => file.write(&encoding.encode(&String::from_utf8_lossy(&line))?).await?,
+        }
+    }
+    Ok(())
+}

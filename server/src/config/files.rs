@@ -1,0 +1,37 @@
+//! The prefixes below which COPY may read and write files. None overlaps a place where the cluster keeps its own.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use meridian_store::{KeyRing, Location, Purpose, S3Options, resolve_links};
+
+use super::layers::Settings;
+use crate::failure::Failure;
+
+const KEY: &str = "files.urls";
+const PROTECTED: [&str; 7] =
+    ["node.data_dir", "node.certs", "backup.url", "restore.url", "tier.url", "backup.key_file", "restore.key_file"];
+
+pub(super) fn prefixes(settings: &Settings, options: &S3Options) -> Result<Vec<Location>, Failure> {
+    let timeout = Duration::from_millis(settings.count("backup.timeout"));
+    let prefix = |url: &String| {
+        if let Some(key) = PROTECTED.iter().find(|key| overlap(url, &settings.text(key))) {
+            return Err(settings.refuse(KEY, &format!("must not overlap `{key}`")));
+        }
+        let location = Location::parse(url, options, timeout);
+        let location = location.map_err(|reason| settings.refuse(KEY, &format!("cannot be used: {reason}")))?;
+        Ok(location.used_for(Purpose::Files, KeyRing::default()))
+    };
+    settings.list(KEY).iter().map(prefix).collect()
+}
+
+fn overlap(url: &str, protected: &str) -> bool {
+    !protected.is_empty() && (parts(url).starts_with(parts(protected)) || parts(protected).starts_with(parts(url)))
+}
+
+fn parts(place: &str) -> PathBuf {
+    if place.starts_with("s3://") {
+        return place.into();
+    }
+    resolve_links(Path::new(place.strip_prefix("file://").unwrap_or(place)))
+}
