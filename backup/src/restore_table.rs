@@ -47,6 +47,8 @@ pub struct TableRestore {
     pub caller: RoleId,
     /// Makes a table's expressions name the second sequence of each pair instead of the first. It takes a parser.
     pub redirect_sequences: fn(&mut Table, &[(&Object, Object)]),
+    /// Makes a table's policies follow its new name, given the old one. It takes a parser too.
+    pub rename_row: fn(&mut Table, &str) -> Result<(), Refusal>,
 }
 
 /// A table of a backup on its way into a catalog.
@@ -103,6 +105,7 @@ impl Runner {
         let mut adoption = Adoption::try_new(source, &view, old, new)?;
         adoption.adopt_types()?;
         adoption.adopt_policies();
+        (asked.rename_row)(&mut adoption.table, &old.name)?;
         let sequences = adoption.sequences().map(|sequence| sequence.oid);
         let old_oids: Vec<u32> = [old.id.0].into_iter().chain(adoption.table.part_oids()).chain(sequences).collect();
         let target = format!("table {} into {}", old.id, asked.target.id.0);

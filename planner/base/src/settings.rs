@@ -135,6 +135,7 @@ static DEFINITIONS: &[Definition] = definitions! {
     "password_encryption" = "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"]), false, "Chooses the algorithm for encrypting passwords.";
     "port" = "5433", Kind::Fixed, false, "Sets the TCP port the server listens on.";
     "role" = "none", Kind::Fixed, false, "Sets the current role.";
+    "row_security" = "on", Kind::Bool, false, "Applies row-level security. If off, a statement that policies would restrict fails.";
     "scram_iterations" = "4096", integer(4096, 1_000_000, Unit::None), false, "Sets the number of hash rounds for new passwords.";
     "search_path" = "\"$user\", public", Kind::Text, false, "Sets the schema search order for names that are not schema-qualified.";
     "server_encoding" = "UTF8", Kind::Fixed, true, "Shows the server (database) character set encoding.";

@@ -26,6 +26,7 @@ mod aggregates;
 mod windows;
 mod expressions;
 mod functions_in_from;
+mod policies;
 mod from;
 mod joins;
 mod groups;

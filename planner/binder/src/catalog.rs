@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_planner_syntax::name::Name;
 use meridian_proto::catalog::Table as TableDefinition;
+use meridian_proto::row_security::Policy;
 use meridian_proto::schema::Column;
 use sqlparser::ast;
 
@@ -21,6 +22,9 @@ pub trait Catalog {
     fn definition(&self, name: &Name) -> Result<Found<'_>> {
         self.relation(name)
     }
+
+    /// The policies on a table, a chunk or the stored rows of a continuous aggregate; `None` if the role is exempt.
+    fn policies(&self, table: &Name) -> Result<Option<TablePolicies<'_>>>;
 
     /// A type that a user has created, or the row type of a relation.
     fn user_type(&self, name: &Name) -> Option<Type>;
@@ -66,6 +70,19 @@ pub trait TargetCatalog {
 pub enum Found<'a> {
     Table(Table),
     View(View<'a>),
+}
+
+/// Row-level security of one table for one role.
+pub struct TablePolicies<'a> {
+    pub table: Arc<TableDefinition>,
+    /// The columns that conditions can name.
+    pub columns: Vec<Field>,
+    /// The role's policies; `None` if the table only inherits some.
+    pub own: Option<Vec<Policy>>,
+    /// The catalog of the conditions.
+    pub catalog: Box<dyn Catalog + 'a>,
+    /// The query of the continuous aggregate that the table stores, with a catalog that checks nothing.
+    pub aggregate: Option<(Arc<ast::Query>, Box<dyn Catalog + 'a>)>,
 }
 
 pub struct View<'a> {

@@ -33,7 +33,7 @@ fn picks_nearest(from: &From) -> bool {
 
 fn source_may_vary(source: &Source) -> bool {
     match source {
-        Source::Table { sample, .. } => sample.is_some(),
+        Source::Table { table, sample, .. } => sample.is_some() || table.policy.as_deref().is_some_and(value_may_vary),
         Source::View { query, .. } => query.may_vary,
         other => other.queries().into_iter().any(|query| query.may_vary),
     }

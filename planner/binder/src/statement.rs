@@ -7,10 +7,11 @@ use meridian_planner_syntax::statements::insert_values::Values;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
+use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::table_lock::LockMode;
 
 use crate::output::{ColumnUse, OutputQuery, visit_sources};
-use crate::tree::{Expr, Query, RowWait, Source};
+use crate::tree::{Expr, Node, Query, RowWait, Source};
 
 /// The number of a row that a MERGE leaves alone. DataFusion evaluates the condition of a NULL branch while planning.
 pub const NO_ACTION: i32 = -1;
@@ -71,11 +72,27 @@ pub struct ViewCheck {
     pub violations: OutputQuery,
 }
 
+/// The policies whose violation fails a write. Those that only hide rows belong to the scan of its target.
+#[derive(Clone, Debug, Default)]
+pub struct WritePolicies {
+    pub old_rows: Vec<PolicyCheck>,
+    pub new_rows: Vec<PolicyCheck>,
+}
+
+#[derive(Clone, Debug)]
+pub struct PolicyCheck {
+    /// The message for a row that does not pass.
+    pub violation: String,
+    /// A query over whole rows for those that pass. Unless it is scalar, it returns a last input, which numbers them.
+    pub passing: OutputQuery,
+}
+
 #[derive(Debug)]
 pub struct BoundInsert {
     pub table: Arc<Table>,
     pub access: TableAccess,
     pub checks: Vec<ViewCheck>,
+    pub policies: WritePolicies,
     /// Positions in the table of the source's columns.
     pub given: Vec<usize>,
     pub source: BoundSource,
@@ -115,6 +132,9 @@ pub enum ConflictKey {
 
 #[derive(Clone, Debug)]
 pub struct ConflictUpdate {
+    /// The policies of SELECT, which the existing row must pass before WHERE sees it.
+    pub visibility: WritePolicies,
+    pub policies: WritePolicies,
     /// Positions in the table of the new values.
     pub assigned: Vec<usize>,
     /// The new values for an existing row and an offered one. Unless it is scalar, the query passes a last column on,
@@ -128,6 +148,7 @@ pub struct BoundChange {
     pub table: Arc<Table>,
     pub access: TableAccess,
     pub checks: Vec<ViewCheck>,
+    pub policies: WritePolicies,
     /// The old rows: all stored columns, then the carried columns, then the computed values.
     pub rows: OutputQuery,
     /// Positions in the table of the columns of SET; `None` for DELETE.
@@ -215,7 +236,10 @@ impl BoundStatement {
         match self.operations().next()? {
             BoundOperation::Insert(insert) => insert.source.query(),
             BoundOperation::Change(change)
-                if !change.is_joined && change.cursor.is_none() && change.rows.is_scalar() =>
+                if !change.is_joined
+                    && change.cursor.is_none()
+                    && change.rows.is_scalar()
+                    && !change.has_policy_subquery() =>
             {
                 Some(&change.rows)
             }
@@ -309,7 +333,29 @@ impl BoundOperation {
     }
 }
 
+impl WritePolicies {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.old_rows.is_empty() && self.new_rows.is_empty()
+    }
+
+    /// Whether no check runs a query or a routine, which would belong to one snapshot.
+    #[must_use]
+    pub fn is_self_contained(&self) -> bool {
+        self.old_rows
+            .iter()
+            .chain(&self.new_rows)
+            .all(|check| check.passing.is_scalar() && !check.passing.calls_routine())
+    }
+}
+
 impl BoundInsert {
+    /// The policies of the INSERT and of its DO UPDATE.
+    pub fn all_policies(&self) -> impl Iterator<Item = &WritePolicies> {
+        std::iter::once(&self.policies)
+            .chain(self.update().into_iter().flat_map(|update| [&update.visibility, &update.policies]))
+    }
+
     #[must_use]
     pub fn update(&self) -> Option<&ConflictUpdate> {
         self.conflict.as_ref()?.update.as_ref()
@@ -354,6 +400,18 @@ impl BoundChange {
     #[must_use]
     pub fn tag(&self) -> &'static str {
         if self.assigned.is_some() { "UPDATE" } else { "DELETE" }
+    }
+
+    pub(crate) fn command(&self) -> PolicyCommand {
+        if self.assigned.is_some() { PolicyCommand::Update } else { PolicyCommand::Delete }
+    }
+
+    fn has_policy_subquery(&self) -> bool {
+        let has_subquery = |policy: &Expr| policy.own_parts().any(|part| matches!(part.node, Node::Subquery(..)));
+        let mut sources = self.rows.query.relations.iter().map(|relation| &relation.source);
+        sources.any(
+            |source| matches!(source, Source::Table { table, .. } if table.policy.as_deref().is_some_and(has_subquery)),
+        )
     }
 
     /// Whether the rows need numbers: a join may repeat a row, and without a key two rows may be equal.

@@ -162,6 +162,8 @@ pub struct Table {
     /// Positions of the primary key's columns; empty without one.
     pub key: Vec<usize>,
     pub is_hypertable: bool,
+    /// The condition of row-level security, over the table's columns as relation 0. It reads nothing around it.
+    pub policy: Option<Arc<Expr>>,
     pub handle: Handle,
 }
 

@@ -18,14 +18,14 @@ use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 use meridian_proto::workspace::workspace_of;
 
 use crate::actor::{Actor, denied};
-use crate::statement_catalog::{Overlay, PUBLIC, StatementCatalog};
+use crate::statement_catalog::{Overlay, PUBLIC, PolicySubject, StatementCatalog};
 
 impl StatementCatalog {
     /// The same catalog without checks, for what the server does by itself: constraints, and their actions on other
     /// tables.
     pub fn unchecked(&self) -> Self {
         static SUPERUSER: LazyLock<Arc<Actor>> = LazyLock::new(|| Arc::new(Actor::superuser()));
-        Self { actor: Arc::clone(&SUPERUSER), view_owner: None, ..self.clone() }
+        Self { actor: Arc::clone(&SUPERUSER), view_owner: None, policy_subject: PolicySubject::Exempt, ..self.clone() }
     }
 
     /// Checks for privileges on a table.
@@ -177,7 +177,13 @@ impl StatementCatalog {
         let is_invoker = view.view_options().is_some_and(|options| options.is_invoker);
         let view_owner = (!is_invoker).then(|| self.owner_of(view));
         // A view's text names the schema of every relation outside of `public`.
-        Self { search_path: vec![PUBLIC.to_owned()], is_in_view: true, view_owner, ..self.clone() }
+        Self {
+            search_path: vec![PUBLIC.to_owned()],
+            is_in_view: true,
+            view_owner,
+            policy_subject: self.subject_within(view),
+            ..self.clone()
+        }
     }
 
     /// The catalog whose actor needs the privileges on the relations that a query names.
@@ -202,7 +208,7 @@ impl StatementCatalog {
         Ok(())
     }
 
-    fn owner_of(&self, object: &Object) -> Arc<Actor> {
+    pub(crate) fn owner_of(&self, object: &Object) -> Arc<Actor> {
         let owner = self.view.access(object.oid).owner;
         let role = self.view.roles().find(|role| role.id == owner);
         Arc::new(role.map_or_else(|| Actor::nobody("nobody"), |role| Actor::of_role(&self.view, &role)))

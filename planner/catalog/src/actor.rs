@@ -19,6 +19,7 @@ pub struct Actor {
     pub is_superuser: bool,
     pub creates_roles: bool,
     pub creates_databases: bool,
+    pub bypasses_row_security: bool,
     /// The role itself and all groups whose privileges it has.
     groups: BTreeSet<RoleId>,
     /// The same with groups whose privileges it only has after SET ROLE.
@@ -43,6 +44,7 @@ impl Actor {
             is_superuser: role.is_superuser,
             creates_roles: role.creates_roles,
             creates_databases: role.creates_databases,
+            bypasses_row_security: role.bypasses_row_security || role.is_superuser,
             groups: with_database_owner(view, groups(view, role.id, true)),
             memberships: with_database_owner(view, groups(view, role.id, false)),
         }

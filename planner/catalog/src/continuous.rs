@@ -93,7 +93,7 @@ impl Aggregate {
 
     /// The catalog in which the defining query is planned.
     pub fn owners_catalog(&self, catalog: &StatementCatalog) -> StatementCatalog {
-        catalog.within_view(&self.object).for_relation_checks().into_owned()
+        catalog.within_view(&self.object).for_relation_checks().into_owned().without_policies()
     }
 
     /// The buckets that each query computes anew.

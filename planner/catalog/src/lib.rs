@@ -20,6 +20,7 @@ mod virtual_table;
 mod usage;
 pub mod routines;
 pub mod relation;
+mod row_security;
 pub mod timescale;
 mod sequence_functions;
 pub mod system;

@@ -23,7 +23,11 @@ fn origin(plan: &LogicalPlan, place: usize) -> Option<(u32, i16)> {
         }
         LogicalPlan::Projection(projection) => origin_of(projection.expr.get(place)?, &projection.input),
         LogicalPlan::SubqueryAlias(alias) => origin(&alias.input, place),
-        LogicalPlan::Filter(_) | LogicalPlan::Sort(_) | LogicalPlan::Limit(_) | LogicalPlan::Join(_) => {
+        LogicalPlan::Filter(_)
+        | LogicalPlan::Sort(_)
+        | LogicalPlan::Limit(_)
+        | LogicalPlan::Join(_)
+        | LogicalPlan::Extension(_) => {
             let in_input =
                 |input: &LogicalPlan| origin(input, input.schema().index_of_column_by_name(qualifier, field.name())?);
             plan.inputs().into_iter().find_map(in_input)

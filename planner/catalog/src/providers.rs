@@ -11,7 +11,7 @@ use meridian_planner_binder::registry::{self, Function};
 use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{EnumType, Enums};
 use meridian_planner_logical::functions::identifiers::Objects;
-use meridian_planner_logical::relations::{Facts, Relations};
+use meridian_planner_logical::relations::{AppliedPolicies, Facts, Relations};
 use meridian_planner_logical::subplan::SubplanRunner;
 use meridian_planner_physical::table::MeridianTable;
 use meridian_planner_syntax::name::Name;
@@ -48,6 +48,10 @@ impl Relations for StatementCatalog {
         Ok(())
     }
 
+    fn policies(&self, name: &Name) -> Result<Option<AppliedPolicies>, SqlError> {
+        self.applied_policies(name)
+    }
+
     fn of_view(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>> {
         let view = self.object(&Name { schema: schema.map(str::to_owned), name: name.to_owned() })?;
         Some(Box::new(self.within_view(&view)))
@@ -62,7 +66,8 @@ impl Relations for StatementCatalog {
         }
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
         if let Some(Relation::Chunk(table, chunk)) = self.named_chunk(&name) {
-            return Some(Arc::new(MeridianTable::new(table, self.reader()).of_chunk(chunk.id)));
+            let reader = self.reader_of(&table);
+            return Some(Arc::new(MeridianTable::new(table, reader).of_chunk(chunk.id)));
         }
         match self.resolve(&name) {
             Some(table) if self.is_populated(table.id) => self.provider(&table),

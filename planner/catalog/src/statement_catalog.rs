@@ -262,6 +262,7 @@ pub struct StatementCatalog {
     pub is_in_view: bool,
     /// The role whose privileges on relations count within a view; `None` outside, and with `security_invoker`.
     pub view_owner: Option<Arc<Actor>>,
+    pub policy_subject: PolicySubject,
     /// The session's count of relations that `view_owner` may read and `actor` may not.
     pub privileged_reads: Arc<AtomicU64>,
     /// Whether plans may use specialized leaves instead of the plain scan.
@@ -277,6 +278,20 @@ pub struct StatementCatalog {
     pub deferred: Option<Deferred>,
     /// Whether the statement stands between BEGIN and COMMIT.
     pub is_in_block: bool,
+}
+
+/// The role whose policies of row-level security hold.
+#[derive(Clone, Debug, Default)]
+pub enum PolicySubject {
+    /// The role whose privileges on relations count.
+    #[default]
+    Privileged,
+    /// The same, except on a table that its owner's DDL rewrites.
+    ExemptOn(TableId),
+    /// The reader of the continuous aggregate whose query this is.
+    Reader(Arc<Actor>),
+    /// No role: constraints and refreshes see all rows.
+    Exempt,
 }
 
 /// The stored tables that a transaction has used, in the version that it saw first.
@@ -367,7 +382,7 @@ impl StatementCatalog {
 
     /// All stored columns of a table, hidden ones included.
     pub fn stored_rows(&self, table: &Arc<Table>) -> Arc<dyn TableProvider> {
-        let mut reader = self.reader();
+        let mut reader = self.reader_of(table);
         if let Some(node) = self.overlay.node.filter(|_| table.hypertable().is_some()) {
             let elsewhere = self.view.chunks_of(table.id).filter(|chunk| chunk.primary != node);
             reader.view = without_chunks(&self.view, elsewhere.map(|chunk| chunk.id));
@@ -401,7 +416,7 @@ impl StatementCatalog {
     /// Reads the tables of this catalog.
     pub fn reader(&self) -> TableReader {
         let (view, source) = (Arc::clone(&self.view), Arc::clone(&self.source));
-        TableReader { view, source, leaves: self.leaves, surveyor: Arc::clone(&self.surveyor) }
+        TableReader { view, source, leaves: self.leaves, surveyor: Arc::clone(&self.surveyor), hides_rows: false }
     }
 
     /// Sequences, views, types and schemas, with the transaction's changes.

@@ -16,6 +16,7 @@ mod cached;
 mod enums;
 mod domains;
 mod code;
+mod row_policies;
 mod comments;
 mod constraints;
 mod roles;
@@ -113,6 +114,7 @@ fn compute(definition: &Definition, catalog: &StatementCatalog) -> Result<Record
     };
     let mut rows = rows.unwrap_or_default();
     rows.extend(code::rows(catalog, definition.name));
+    rows.extend(row_policies::rows(catalog, definition.name));
     rows.extend(dependencies::rows(catalog, definition.name));
     if definition.schema == INFORMATION_SCHEMA {
         information_schema::keep_visible(catalog, &mut rows);

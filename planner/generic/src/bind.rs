@@ -26,7 +26,7 @@ use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMerge
 use datafusion::physical_plan::union::{InterleaveExec, UnionExec};
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
-use meridian_fragment::{FirstRowsExec, SeriesJoinExec, TreeWalk, is_known_scalar};
+use meridian_fragment::{BarrierExec, FirstRowsExec, SeriesJoinExec, TreeWalk, is_known_scalar};
 use meridian_planner_logical::functions::is_lasting;
 use meridian_planner_logical::functions::plan_parameter::number_of;
 use meridian_planner_logical::serial::SerialExec;
@@ -186,6 +186,7 @@ fn is_known(plan: &Arc<dyn ExecutionPlan>) -> bool {
         || plan.is::<CoalescePartitionsExec>()
         || plan.is::<SortPreservingMergeExec>()
         || plan.is::<SerialExec>()
+        || plan.is::<BarrierExec>()
         || plan.is::<UnionExec>()
         || plan.is::<InterleaveExec>();
     let gathers = plan.is::<AggregateExec>()

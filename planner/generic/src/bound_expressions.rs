@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::Operator;
 use datafusion::logical_expr::expr::FieldMetadata;
 use datafusion::physical_expr::expressions::{BinaryExpr, Column, InListExpr, Literal, in_list};
 use datafusion::physical_expr::simplifier::PhysicalExprSimplifier;
@@ -50,12 +51,34 @@ fn with_literals(
     if !has_changed {
         return Ok(None);
     }
+    if let Some(rest) = expr.downcast_ref::<BinaryExpr>().and_then(|binary| without_flag(*binary.op(), &children)) {
+        return Ok(Some(rest));
+    }
     if let Some(list) = expr.downcast_ref::<InListExpr>() {
         // Rebuilt, because a list of constants is looked up in a set.
         let items = children.split_off(1);
         return in_list(children.swap_remove(0), items, &list.negated(), schema).map(Some);
     }
     Arc::clone(expr).with_new_children(children).map(Some)
+}
+
+/// Decides an AND or OR with a constant side, so that `is_admin OR tenant = 7` prunes for everybody else.
+fn without_flag(op: Operator, sides: &[Arc<dyn PhysicalExpr>]) -> Option<Arc<dyn PhysicalExpr>> {
+    let (side, flag) =
+        sides.iter().enumerate().find_map(|(side, expr)| match expr.downcast_ref::<Literal>()?.value() {
+            ScalarValue::Boolean(Some(flag)) if matches!(op, Operator::And | Operator::Or) => Some((side, *flag)),
+            _ => None,
+        })?;
+    Some(Arc::clone(&sides[if flag == (op == Operator::Or) { side } else { 1 - side }]))
+}
+
+/// Whether a part without columns is left, since its evaluation has failed.
+pub(crate) fn has_unfolded_constant(expr: &Arc<dyn PhysicalExpr>) -> bool {
+    let is_unfolded = |part: &Arc<dyn PhysicalExpr>| {
+        let operands = part.children();
+        Ok(!operands.is_empty() && operands.iter().all(|operand| operand.is::<Literal>()))
+    };
+    expr.exists(is_unfolded).unwrap_or(true)
 }
 
 fn literal(

@@ -1,6 +1,7 @@
 //! Scans of cached plans. They know the table and their predicates with plan parameters, but nothing of a single
 //! statement: no chunks, no nodes, no snapshot. Each statement adds these from its own catalog view.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -22,7 +23,7 @@ use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::Enums;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::identifiers::Objects;
-use meridian_planner_logical::relations::{Facts, Relations};
+use meridian_planner_logical::relations::{AppliedPolicies, Facts, Relations};
 use meridian_planner_physical::estimate::Estimate;
 use meridian_planner_physical::joins::OrderJoins;
 use meridian_planner_physical::table::{TableReader, leaf_of, predicates};
@@ -33,7 +34,7 @@ use meridian_proto::object::View;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast;
 
-use crate::bound_expressions::bound;
+use crate::bound_expressions::{bound, has_unfolded_constant};
 
 /// Values and table reader with which a statement binds a cached plan.
 #[derive(Debug)]
@@ -48,24 +49,45 @@ pub(crate) struct Bindings {
 /// A statement's catalog while it plans for the cache. It offers only tables, because everything else depends on the
 /// statement.
 pub struct GenericCatalog<'a> {
-    catalog: &'a StatementCatalog,
-    found: Mutex<Vec<(Name, Arc<Table>)>>,
+    catalog: Cow<'a, StatementCatalog>,
+    found: Arc<Mutex<Vec<FoundTable>>>,
+}
+
+/// A table that a cached plan reads.
+#[derive(Clone, Debug)]
+pub struct FoundTable {
+    pub(crate) name: Name,
+    pub(crate) table: Arc<Table>,
+    /// OIDs of the policies that the plan applies; `None` for an exempt role.
+    pub(crate) policies: Option<Vec<u32>>,
+    /// Whether a policy names the table, and not the statement.
+    pub(crate) is_in_policy: bool,
 }
 
 impl<'a> GenericCatalog<'a> {
     pub fn new(catalog: &'a StatementCatalog) -> Self {
-        Self { catalog, found: Mutex::default() }
+        Self { catalog: Cow::Borrowed(catalog), found: Arc::default() }
     }
 
     /// All tables that the plan uses, by the names in the query.
-    pub fn into_found(self) -> Vec<(Name, Arc<Table>)> {
-        self.found.into_inner().unwrap_or_else(PoisonError::into_inner)
+    pub fn into_found(self) -> Vec<FoundTable> {
+        std::mem::take(&mut *self.found.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Relations for GenericCatalog<'_> {
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
         self.catalog.check_read(schema, name)
+    }
+
+    fn policies(&self, name: &Name) -> Result<Option<AppliedPolicies>, SqlError> {
+        let Some(applied) = self.catalog.policies(name)? else { return Ok(None) };
+        if applied.aggregate.is_some() {
+            return Err(SqlError::new(INTERNAL_ERROR, "inherited policies are looked up by one statement"));
+        }
+        let within =
+            GenericCatalog { catalog: Cow::Owned(self.catalog.within_policy()), found: Arc::clone(&self.found) };
+        Ok(Some(AppliedPolicies { relations: Box::new(within), ..applied }))
     }
 
     fn of_view(&self, _schema: Option<&str>, _name: &str) -> Option<Box<dyn Relations>> {
@@ -81,8 +103,14 @@ impl Relations for GenericCatalog<'_> {
         }
         let schema = table.schema.arrow();
         let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
-        if !found.iter().any(|(known, _)| *known == name) {
-            found.push((name, Arc::clone(&table)));
+        let is_in_policy = self.catalog.is_in_view;
+        if !found.iter().any(|known| known.name == name && known.is_in_policy == is_in_policy) {
+            found.push(FoundTable {
+                name,
+                table: Arc::clone(&table),
+                policies: self.catalog.policy_oids(&table),
+                is_in_policy,
+            });
         }
         Some(Arc::new(GenericTable { table, schema }))
     }
@@ -182,7 +210,11 @@ impl GenericTable {
         let table = Arc::clone(&self.table);
         let scan = GenericScanExec::new(table, leaf, predicates, limit.filter(|_| filters.is_empty()));
         let partitions = scan.partitions_for(&bindings)?;
-        let estimate = bindings.reader.surveyor.statistics.estimate(&self.table, &scan.bound_predicates(&bindings)?);
+        let estimate = bindings.reader.surveyor.statistics.estimate(
+            &self.table,
+            &scan.bound_predicates(&bindings)?,
+            bindings.reader.hides_rows,
+        );
         let estimate = Some(Estimate::of_scan(&estimate, scan.leaf.projection()));
         Ok(Arc::new(GenericScanExec { estimate, ..scan.with_partitions(partitions) }))
     }
@@ -246,6 +278,10 @@ impl GenericScanExec {
     /// The scan for one statement. `None` if it has another number of partitions than the plan was made for.
     pub(crate) fn bind(&self, bindings: &Bindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
         let predicates = self.bound_predicates(bindings)?;
+        // A value that fails only once a row reaches it would tell that a hidden row exists.
+        if bindings.reader.hides_rows && predicates.iter().any(has_unfolded_constant) {
+            return internal_err!("a value below a policy is no constant");
+        }
         let (leaf, targets) = bindings.reader.targets(&self.table, &self.leaf, &predicates)?;
         if targets.targets.len().max(1) != self.partitions() {
             return Ok(None);

@@ -62,6 +62,7 @@ fn key_of_constants(
 ) -> Option<Vec<u8>> {
     let mut key = Vec::with_capacity(64);
     push_settings(&mut key, environment, catalog);
+    push_policies(&mut key, shape, catalog);
     for (index, constant) in fingerprint.constants().iter().enumerate() {
         match (shape.is_generic_constant(index), constant.is_text) {
             (true, true) => {}
@@ -76,6 +77,16 @@ fn key_of_constants(
     Some(key)
 }
 
+/// Roles with the same policies share their plans.
+fn push_policies(key: &mut Vec<u8>, shape: &Shape, catalog: &StatementCatalog) {
+    for name in &shape.tables {
+        let table = (!catalog.actor.bypasses_row_security).then(|| catalog.resolve(name)).flatten();
+        let oids = table.and_then(|table| catalog.policy_oids(&table));
+        key.extend(oids.as_ref().map_or(u32::MAX, |oids| oids.len() as u32).to_le_bytes());
+        key.extend(oids.into_iter().flatten().flat_map(u32::to_le_bytes));
+    }
+}
+
 /// Appends the state of the session that planning reads.
 pub fn push_settings(key: &mut Vec<u8>, environment: &Environment, catalog: &StatementCatalog) {
     key.extend(environment.database_id.0.to_le_bytes());
@@ -88,6 +99,7 @@ pub fn push_settings(key: &mut Vec<u8>, environment: &Environment, catalog: &Sta
         [format.bytea_output == ByteaOutput::Hex, catalog.leaves, pushes_joins, environment.settings().keeps_decimals];
     catalog.search_path.iter().for_each(|schema| push_text(key, schema));
     key.extend(flags.map(u8::from));
+    key.push(environment.settings().is_on("row_security").into());
 }
 
 /// Appends a value to a key. `None` if a text does not identify the value.

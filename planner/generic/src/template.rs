@@ -34,7 +34,7 @@ use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast;
 
 use crate::bind::{bind, check_may_be_kept};
-use crate::generic_scan::{Bindings, GenericCatalog, GenericScanExec};
+use crate::generic_scan::{Bindings, FoundTable, GenericCatalog, GenericScanExec};
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
 const VARIANTS_MAX: usize = 8;
@@ -60,6 +60,8 @@ pub struct Asked<'a> {
 pub struct Shape {
     constants: BTreeSet<usize>,
     parameters: BTreeSet<usize>,
+    /// The tables that the text names. Their policies are a part of each plan's key.
+    pub(crate) tables: Vec<Name>,
 }
 
 impl Shape {
@@ -74,14 +76,16 @@ impl Shape {
 
 /// The tables that a plan reads, as they were when it was made, with the names by which the query refers to them.
 #[derive(Clone, Debug, Default)]
-pub struct Tables(pub Vec<(Name, Arc<Table>)>);
+pub struct Tables(pub Vec<FoundTable>);
 
 impl Tables {
     /// Whether the names still refer to the same, unchanged tables.
     pub fn hold(&self, catalog: &StatementCatalog) -> bool {
-        self.0.iter().all(|(name, table)| match catalog.resolve(name) {
+        self.0.iter().all(|FoundTable { name, table, policies, .. }| match catalog.resolve(name) {
             Some(now) => {
-                (Arc::ptr_eq(&now, table) || now == *table) && catalog.check_table(&now, Privileges::SELECT).is_ok()
+                (Arc::ptr_eq(&now, table) || now == *table)
+                    && catalog.check_table(&now, Privileges::SELECT).is_ok()
+                    && catalog.policy_oids(&now) == *policies
             }
             _ => false,
         })
@@ -129,7 +133,14 @@ impl Template {
     /// Whether none of its tables was dropped, after which the template can never be valid again.
     pub fn has_its_tables(&self, catalog: &StatementCatalog) -> bool {
         let whole = catalog.view.whole();
-        self.tables.0.iter().all(|(_, table)| whole.table(table.id).is_some())
+        self.tables.0.iter().all(|found| whole.table(found.table.id).is_some())
+    }
+
+    /// Whether a setting that a policy reads is missing or invalid. That says nothing against the plan.
+    pub fn lacks_session_value(&self, environment: &Environment) -> bool {
+        self.plan_parameters
+            .iter()
+            .any(|parameter| matches!(parameter, PlanParameter::Session(value) if value.value(environment).is_err()))
     }
 
     pub fn columns(&self) -> &[OutputColumn] {
@@ -143,7 +154,9 @@ impl Template {
             plan_parameter.value(asked.fingerprint, asked.parameters, asked.environment)
         };
         let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
-        let bindings = Bindings { values, reader: asked.catalog.reader(), takes_short_way: asked.takes_short_way };
+        let mut reader = asked.catalog.reader();
+        reader.hides_rows = self.tables.0.iter().any(|found| found.policies.is_some());
+        let bindings = Bindings { values, reader, takes_short_way: asked.takes_short_way };
         if !self.joined.is_empty() {
             asked.catalog.surveyor.refresh(&self.joined).await;
             self.drop_outdated(&bindings.reader.surveyor.statistics);
@@ -242,6 +255,7 @@ fn attempt(asked: &Asked, tree: &ast::Statement, held: &BTreeSet<usize>) -> Resu
     let mut shape = Shape {
         constants: generic.generic_constants().collect(),
         parameters: generic.generic_parameters().iter().copied().collect(),
+        tables: Vec::new(),
     };
     let catalog = GenericCatalog::new(asked.catalog);
     let planning = Planning::new(asked.base, Arc::clone(asked.environment), &catalog).with_plan_parameters(&generic);
@@ -273,8 +287,9 @@ fn attempt(asked: &Asked, tree: &ast::Statement, held: &BTreeSet<usize>) -> Resu
     drop(planning);
     let size_bytes = size_of_plan(asked, &logical)?;
     let tables = Tables(catalog.into_found());
+    shape.tables = tables.0.iter().filter(|found| !found.is_in_policy).map(|found| found.name.clone()).collect();
     let joined =
-        if has_join(&logical)? { tables.0.iter().map(|(_, table)| Arc::clone(table)).collect() } else { Vec::new() };
+        if has_join(&logical)? { tables.0.iter().map(|found| Arc::clone(&found.table)).collect() } else { Vec::new() };
     let template = Template {
         tables,
         joined,

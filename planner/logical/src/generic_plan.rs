@@ -38,6 +38,7 @@ use crate::functions::convert::constant;
 use crate::functions::plan_parameter::plan_parameter;
 use crate::functions::session::Clock;
 use crate::parameters::parameter_uses;
+use crate::session_values::SessionValue;
 
 /// A plan parameter, described by the source of its value.
 #[derive(Clone, Debug, PartialEq)]
@@ -47,6 +48,7 @@ pub enum PlanParameter {
     /// A parameter, counted from 0.
     Parameter(usize),
     Clock(Clock),
+    Session(SessionValue),
 }
 
 /// How the text of a constant is read as a value.
@@ -134,6 +136,7 @@ impl PlanParameter {
             }
             Self::Parameter(index) => parameters.get(*index).cloned().ok_or_else(lost),
             Self::Clock(clock) => Ok(clock.value(environment)),
+            Self::Session(value) => value.value(environment),
         }
     }
 }
@@ -150,7 +153,8 @@ pub struct GenericPlanBuilder<'a> {
     constants: Vec<Lifted>,
     /// Indexes of the client's parameters that stay without a value in the plan.
     generic_parameters: Vec<usize>,
-    clocks: Mutex<Vec<Clock>>,
+    /// The clocks and the other values of the session.
+    computed: Mutex<Vec<PlanParameter>>,
     /// How each replaced constant is read, by its position among the replaced ones; `None` if it is unfit.
     readings: Mutex<BTreeMap<usize, Option<Reading>>>,
 }
@@ -221,7 +225,7 @@ impl<'a> GenericPlanBuilder<'a> {
             variables,
             constants: lifted,
             generic_parameters,
-            clocks: Mutex::default(),
+            computed: Mutex::default(),
             readings: Mutex::default(),
         })
     }
@@ -245,12 +249,16 @@ impl<'a> GenericPlanBuilder<'a> {
 
     /// The plan parameter for one of the session's clocks.
     pub(crate) fn clock(&self, clock: Clock) -> Expr {
-        let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
+        self.computed(PlanParameter::Clock(clock), Field::new("clock", clock.data_type(), true))
+    }
+
+    pub(crate) fn computed(&self, parameter: PlanParameter, field: Field) -> Expr {
+        let mut computed = self.computed.lock().unwrap_or_else(PoisonError::into_inner);
         // Every call gets a plan parameter of its own. The optimizer would take equal calls for a common subexpression
         // and compute it apart from its uses.
-        clocks.push(clock);
-        let number = self.constants.len() + self.generic_parameters.len() + clocks.len() - 1;
-        placeholder(number, Field::new("clock", clock.data_type(), true))
+        computed.push(parameter);
+        let number = self.constants.len() + self.generic_parameters.len() + computed.len() - 1;
+        placeholder(number, field)
     }
 
     /// The plan parameter for one of [`Self::parameters`], to which the binder has given the type `of`.
@@ -285,8 +293,7 @@ impl<'a> GenericPlanBuilder<'a> {
         };
         let mut plan_parameters: Vec<PlanParameter> = self.constants.iter().enumerate().map(constant).collect();
         plan_parameters.extend(self.generic_parameters.iter().copied().map(PlanParameter::Parameter));
-        let clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
-        plan_parameters.extend(clocks.iter().copied().map(PlanParameter::Clock));
+        plan_parameters.extend(self.computed.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
         let unfit = readings.iter().filter(|(_, reading)| reading.is_none());
         GenericPlan { plan_parameters, unfit: unfit.map(|(number, _)| self.constants[*number].index).collect() }
     }

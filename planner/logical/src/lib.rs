@@ -11,6 +11,7 @@ mod gap_filling;
 pub mod serial;
 mod rules;
 pub mod state;
+pub mod session_values;
 pub mod generic_plan;
 mod generic_values;
 pub mod physical;

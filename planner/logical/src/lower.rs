@@ -33,6 +33,7 @@ mod ctes;
 mod set_operations;
 mod pull_up;
 mod fences;
+mod policies;
 mod from;
 mod limits;
 mod select;
@@ -59,6 +60,7 @@ use self::ctes::CteRows;
 use self::infinities::InfiniteTimes;
 pub(crate) use self::kernels::derive;
 pub(crate) use self::value::Value;
+use crate::functions::session::SessionInput;
 use crate::generic_plan::GenericPlanBuilder;
 use crate::passes::SpecialCalls;
 use crate::relations::Relations;
@@ -123,6 +125,10 @@ pub(crate) struct Lowering<'a> {
     /// Levels of the highest operand so far of the expression at hand.
     height: usize,
     infinite_times: InfiniteTimes,
+    has_policies: bool,
+    is_in_policy: bool,
+    /// The calls so far of the session value at hand; `None` outside of one.
+    session_inputs: Option<Vec<SessionInput>>,
 }
 
 /// The values of one level's columns, aggregates, windows and sets in the plan that is being built.
@@ -190,11 +196,15 @@ impl<'a> Lowering<'a> {
             interleaved: Vec::new(),
             height: 0,
             infinite_times: InfiniteTimes::default(),
+            has_policies: false,
+            is_in_policy: false,
+            session_inputs: None,
         }
     }
 
     pub(crate) fn special_calls(&self) -> SpecialCalls {
         SpecialCalls {
+            have_policies: self.has_policies,
             are_awaited: self.has_awaited_calls,
             need_single_rows: self.has_row_locks || !self.interleaved.is_empty(),
         }

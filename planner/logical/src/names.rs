@@ -8,7 +8,7 @@ use datafusion::catalog::TableProvider;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::{Binder, Parameters};
-use meridian_planner_binder::catalog::{Catalog, CheckOption, Found, TargetCatalog, View};
+use meridian_planner_binder::catalog::{Catalog, CheckOption, Found, TablePolicies, TargetCatalog, View};
 use meridian_planner_binder::registry::{Function, Handle, Kind};
 use meridian_planner_binder::tree::{Expr, Table};
 use meridian_planner_binder::types::DomainType;
@@ -20,7 +20,7 @@ use meridian_proto::modifier::DOMAIN_KEY;
 use meridian_proto::schema::Column;
 
 use crate::lower::{Statement, derive};
-use crate::relations::{Facts, Relations};
+use crate::relations::{AppliedPolicies, Facts, Relations};
 
 pub(crate) struct Names<'a> {
     relations: &'a dyn Relations,
@@ -38,6 +38,10 @@ impl<'a> Names<'a> {
 
     fn relations(&self) -> &dyn Relations {
         self.owner.as_deref().unwrap_or(self.relations)
+    }
+
+    fn within(&self, relations: Box<dyn Relations>) -> Box<dyn Catalog + '_> {
+        Box::new(Self { owner: Some(relations), enums: OnceCell::new(), ..*self })
     }
 
     fn enums(&self) -> &Enums {
@@ -83,7 +87,15 @@ impl<'a> Names<'a> {
         let domains = provider.schema().fields().iter().map(domain_of).collect();
         let facts = relations.facts(name);
         let (name, handle) = (qualified(&facts), Arc::new(provider));
-        Ok(Found::Table(Table { name, columns, domains, key: facts.key, is_hypertable: facts.is_hypertable, handle }))
+        Ok(Found::Table(Table {
+            name,
+            columns,
+            domains,
+            key: facts.key,
+            is_hypertable: facts.is_hypertable,
+            policy: None,
+            handle,
+        }))
     }
 }
 
@@ -95,6 +107,16 @@ impl Catalog for Names<'_> {
 
     fn definition(&self, name: &Name) -> Result<Found<'_>, SqlError> {
         self.find(name)
+    }
+
+    fn policies(&self, table: &Name) -> Result<Option<TablePolicies<'_>>, SqlError> {
+        let Some(AppliedPolicies { table, own, relations, aggregate }) = self.relations().policies(table)? else {
+            return Ok(None);
+        };
+        let shown = table.schema.columns.iter().filter(|column| !column.is_hidden());
+        let columns = shown.map(|column| self.column(column)).collect();
+        let aggregate = aggregate.map(|(query, relations)| (query, self.within(relations)));
+        Ok(Some(TablePolicies { table, columns, own, catalog: self.within(relations), aggregate }))
     }
 
     fn is_generic(&self) -> bool {

@@ -11,6 +11,7 @@ use meridian_planner_base::supervision::{checkpoint, interruptible};
 
 use crate::expansion::check_casts;
 use crate::rules::awaited_sorts::project_awaited_keys;
+use crate::rules::barrier::without_idle_barriers;
 use crate::rules::decorrelate::Decorrelate;
 use crate::rules::effects::obey_conditions;
 use crate::rules::guards::guard_plan;
@@ -27,6 +28,7 @@ use crate::rules::subqueries::SingleRows;
 pub(crate) struct SpecialCalls {
     pub are_awaited: bool,
     pub need_single_rows: bool,
+    pub have_policies: bool,
 }
 
 pub(crate) fn join_subqueries(
@@ -46,6 +48,7 @@ pub(crate) fn optimize(plan: LogicalPlan, base: &SessionState, calls: SpecialCal
     let optimize = |plan| base.optimizer().optimize(plan, base, |_, _| {});
     let plan = interruptible(|| Ok(without_long_lists(plan, optimize)?))?;
     check_casts(&plan)?;
+    let plan = if calls.have_policies { without_idle_barriers(plan, false)?.data } else { plan };
     let plan = order_unions(project_awaited_keys(with_null_keys(plan, base)?)?)?;
     let plan = if calls.need_single_rows { split_batches(plan)? } else { plan };
     let plan = halve_long_lists(guard_plan(plan)?)?;

@@ -12,6 +12,7 @@ use meridian_planner_binder::types::Enums;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::View;
+use meridian_proto::row_security::Policy;
 use sqlparser::ast;
 
 use crate::functions::identifiers::Objects;
@@ -21,6 +22,9 @@ use crate::subplan::SubplanRunner;
 pub trait Relations: Send + Sync {
     /// Fails with 42501 if the statement's role may not read the relation.
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError>;
+
+    /// `None` if no row of the relation is hidden from the role.
+    fn policies(&self, name: &Name) -> Result<Option<AppliedPolicies>, SqlError>;
 
     /// The relations as the query of a view may read them.
     fn of_view(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>>;
@@ -69,4 +73,12 @@ pub struct Facts {
     /// Positions of the primary key's columns.
     pub key: Vec<usize>,
     pub is_hypertable: bool,
+}
+
+/// The source of the binder's `TablePolicies`, whose fields these are.
+pub struct AppliedPolicies {
+    pub table: Arc<Table>,
+    pub own: Option<Vec<Policy>>,
+    pub relations: Box<dyn Relations>,
+    pub aggregate: Option<(Arc<ast::Query>, Box<dyn Relations>)>,
 }

@@ -9,13 +9,14 @@ use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::arbiters::arbiters;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::output::OutputQuery;
-use meridian_planner_binder::statement::{BoundInsert, BoundStatement, CellGroup, ConflictKey};
+use meridian_planner_binder::statement::{BoundInsert, BoundStatement, CellGroup, ConflictKey, WritePolicies};
 use meridian_planner_binder::tree::Query;
 use meridian_planner_syntax::statements::insert::Insert;
 use meridian_planner_syntax::statements::insert_values::Values;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
+use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast;
 
 use crate::lower::Lowering;
@@ -45,6 +46,15 @@ impl Planning<'_> {
 
     pub fn bind_table_rows(&self, table: &Arc<Table>, query: &ast::Query) -> Result<BoundStatement, SqlError> {
         interruptible(|| self.run_binder(|binder, targets| binder.bind_table_rows(targets, table, query)))
+    }
+
+    pub fn bind_policies(
+        &self,
+        table: &Table,
+        old: &[PolicyCommand],
+        new: &[PolicyCommand],
+    ) -> Result<WritePolicies, SqlError> {
+        interruptible(|| self.run_binder(|binder, _| binder.bind_policies(table, old, new)))
     }
 
     /// The names of the keys whose conflicts an ON CONFLICT clause handles.

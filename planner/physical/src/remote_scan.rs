@@ -51,6 +51,7 @@ pub(crate) struct Selection {
     /// Conditions over all columns of the table.
     pub predicates: Vec<Expression>,
     pub estimate: OnceLock<ScanEstimate>,
+    pub hides_rows: bool,
 }
 
 impl RemoteScanExec {
@@ -125,6 +126,7 @@ impl RemoteScanExec {
             surveyor: Arc::clone(&known.surveyor),
             predicates,
             estimate: OnceLock::new(),
+            hides_rows: known.hides_rows,
         })))
     }
 
@@ -132,7 +134,7 @@ impl RemoteScanExec {
     pub(crate) fn estimate(&self, leaf: &ChunkScanExec) -> Option<&ScanEstimate> {
         let (table, known) = self.tables().find(|(table, _)| table.id == leaf.table())?;
         let known = known.as_ref()?;
-        Some(known.estimate.get_or_init(|| known.statistics.estimate(table, &known.predicates)))
+        Some(known.estimate.get_or_init(|| known.statistics.estimate(table, &known.predicates, known.hides_rows)))
     }
 
     /// The fragment's tables that have statistics.

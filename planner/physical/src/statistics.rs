@@ -91,14 +91,16 @@ impl StatisticsCache {
         self.lock().get(&table.id)?.known.clone().filter(|known| known.version == table.schema.version)
     }
 
-    /// `predicates` read all columns of the table.
+    /// `predicates` read all columns of the table. With `hides_rows`, a try on the sample would tell about such rows.
     #[must_use]
-    pub fn estimate(&self, table: &Table, predicates: &[Expression]) -> ScanEstimate {
+    pub fn estimate(&self, table: &Table, predicates: &[Expression], hides_rows: bool) -> ScanEstimate {
         let Some(known) = self.of(table) else {
             let rows = UNKNOWN_ROWS * UNKNOWN_SHARE.powi(predicates.len().min(3) as i32);
             return ScanEstimate { rows, distinct: vec![UNKNOWN_ROWS; table.schema.columns.len()] };
         };
-        ScanEstimate { rows: (known.rows * known.share(predicates)).max(1.0), distinct: known.distinct.clone() }
+        let assumed = |predicate: &Expression| known.equal_share(predicate).unwrap_or(UNKNOWN_SHARE);
+        let share: f64 = if hides_rows { predicates.iter().map(assumed).product() } else { known.share(predicates) };
+        ScanEstimate { rows: (known.rows * share).max(1.0), distinct: known.distinct.clone() }
     }
 
     /// Stores statistics. Evicts those of tables that do not exist, and the least recently used ones beyond the limit.

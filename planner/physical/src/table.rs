@@ -36,6 +36,8 @@ pub struct TableReader {
     /// Whether specialized leaves may replace the plain scan.
     pub leaves: bool,
     pub surveyor: Arc<Surveyor>,
+    /// Whether policies may hide rows from the role, which estimates must then not reveal.
+    pub hides_rows: bool,
 }
 
 impl TableReader {
@@ -73,7 +75,14 @@ impl TableReader {
         let scan = RemoteScanExec::try_new(Arc::clone(table), Arc::new(targets), fragment, source)?;
         let (view, statistics) = (Arc::clone(&self.view), Arc::clone(&self.surveyor.statistics));
         let surveyor = Arc::<Surveyor>::clone(&self.surveyor);
-        let selection = Selection { view, statistics, surveyor, predicates, estimate: OnceLock::new() };
+        let selection = Selection {
+            view,
+            statistics,
+            surveyor,
+            predicates,
+            estimate: OnceLock::new(),
+            hides_rows: self.hides_rows,
+        };
         Ok(Arc::new(scan.with_leaves(self.leaves).with_selection(selection)))
     }
 }

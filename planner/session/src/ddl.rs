@@ -20,6 +20,7 @@ mod objects;
 mod materialized;
 mod continuous;
 mod roles;
+mod policies;
 mod alter_table;
 mod alter_object;
 mod validate_constraints;

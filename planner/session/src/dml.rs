@@ -10,6 +10,7 @@ pub(crate) mod write_state;
 pub(crate) mod routine_host;
 pub(crate) mod executor;
 mod shippable;
+mod policy_checker;
 pub(crate) mod rows;
 mod compiled_conflict;
 mod generic_write;

@@ -20,7 +20,7 @@ use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_binder::types::{OID, Type, Typmod};
 use meridian_planner_catalog::backups::Backups;
 use meridian_planner_catalog::origins::traced_columns;
-use meridian_planner_catalog::statement_catalog::{Overlay, Past, StatementCatalog};
+use meridian_planner_catalog::statement_catalog::{Overlay, Past, PolicySubject, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
 use meridian_planner_logical::functions::identifiers::keep_oids;
 use meridian_planner_logical::functions::session::clock_us;
@@ -129,6 +129,7 @@ impl Session {
             search_path,
             is_in_view: false,
             view_owner: None,
+            policy_subject: PolicySubject::Privileged,
             privileged_reads: Arc::clone(&self.privileged_reads),
             leaves: self.settings().is_on("meridian.enable_leaves"),
             settings: Arc::clone(&self.settings),
@@ -373,7 +374,10 @@ impl Session {
                 (Arc::new(template), Some(shape))
             }
         };
-        let plan = cancellable(cancel, template.plan(asked)).await?;
+        let plan = match cancellable(cancel, template.plan(asked)).await {
+            Err(_) if template.lacks_session_value(asked.environment) => return Ok(None),
+            plan => plan?,
+        };
         let plan = if has_joins(&plan) { prepare(plan, self.join_options(cancel))? } else { stoppable(plan, cancel)? };
         let was_kept = new.is_none();
         if let Some(shape) = new {
@@ -422,7 +426,7 @@ impl Session {
         Ok(prepare(plan, self.join_options(cancel))?)
     }
 
-    fn join_options(&self, cancel: &CancellationToken) -> Options {
+    pub(crate) fn join_options(&self, cancel: &CancellationToken) -> Options {
         let settings = self.settings();
         let (leaves, pushes_joins) =
             (settings.is_on("meridian.enable_leaves"), settings.is_on("meridian.enable_join_pushdown"));
@@ -461,9 +465,12 @@ impl Session {
         arguments.iter().zip(types).map(evaluate).collect()
     }
 
-    /// All rows of a query that the gateway asks for itself.
+    /// All rows of a query that the gateway asks for itself. No policy hides any.
     pub(crate) async fn rows_of(&mut self, text: &str, cancel: &CancellationToken) -> Result<RecordBatch, SqlError> {
-        let PlannedQuery { plan, .. } = self.plan_query(parse_query_text(text)?.as_ref(), &[], cancel).await?;
+        let catalog = self.catalog_now(cancel).await?.without_policies();
+        let query = parse_query_text(text)?;
+        let PlannedQuery { plan, .. } = self.plan_by(&catalog, self.environment(), &query, &[], cancel).await?;
+        self.check_unclaimed(&catalog.view)?;
         self.all_rows(plan, cancel).await
     }
 }

@@ -211,6 +211,7 @@ impl Bench {
             search_path: vec!["public".to_owned()],
             is_in_view: false,
             view_owner: None,
+            policy_subject: Default::default(),
             privileged_reads: Arc::default(),
             leaves: true,
             settings: Arc::clone(&environment.settings),

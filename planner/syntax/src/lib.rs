@@ -29,6 +29,7 @@ pub mod statements;
 pub mod literals;
 pub mod own_columns;
 pub mod relation_names;
+pub mod policy_texts;
 pub mod qualifying;
 pub mod calls;
 pub mod routines;

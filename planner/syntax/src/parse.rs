@@ -36,6 +36,7 @@ use crate::statements::explain::ExplainOptions;
 use crate::statements::extensions::{create_extension, drop_extensions};
 use crate::statements::lock_table::lock;
 use crate::statements::notifications::{listen, notify, unlisten};
+use crate::statements::policies::parse_policy;
 use crate::statements::prepare::PreparedBody;
 use crate::statements::repeated::{ShapeLookup, read_directly, with_shape};
 use crate::statements::savepoints::{release, rollback_to, savepoint};
@@ -120,6 +121,7 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "select" | "values" | "with" | "table" => query_statement(cursor),
         "insert" | "update" | "delete" | "merge" => writes::parse_write(cursor),
         "create" | "alter" | "drop" if cursor.is_word_at(1, "database") => databases::database(cursor, &word),
+        "create" | "alter" | "drop" if cursor.is_word_at(1, "policy") => parse_policy(cursor, &word),
         "drop" if cursor.is_word_at(1, "extension") => drop_extensions(cursor),
         "create" | "alter" | "drop" | "checkpoint" if let Some(tag) = tuning::tag_of_idle(cursor) => {
             Ok(Statement::Nothing { tag })

@@ -87,12 +87,12 @@ pub fn with_column_names(query: &ast::Query, columns: &[String]) -> Result<ast::
     Ok(outer)
 }
 
-fn alias_of(name: &str, columns: &[String]) -> TableAlias {
+pub(crate) fn alias_of(name: &str, columns: &[String]) -> TableAlias {
     let columns = columns.iter().map(|column| ast::TableAliasColumnDef { name: ident(column), data_type: None });
     TableAlias { explicit: false, name: ident(name), columns: columns.collect(), at: None }
 }
 
-fn alias_mut(factor: &mut TableFactor) -> Option<&mut Option<TableAlias>> {
+pub(crate) fn alias_mut(factor: &mut TableFactor) -> Option<&mut Option<TableAlias>> {
     match factor {
         TableFactor::Table {
             alias,

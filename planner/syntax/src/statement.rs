@@ -380,6 +380,7 @@ pub enum Commented {
     Object(Dropped, Name),
     Column(Name, String),
     Constraint(Name, String),
+    Policy(Name, String),
     Materialized(Name),
     Database(String),
 }

@@ -10,6 +10,7 @@ pub mod constraints;
 pub mod columns;
 pub mod in_sync_min;
 pub mod alter_table;
+pub(crate) mod policies;
 pub mod hypertable;
 pub(crate) mod compression_settings;
 pub mod assignments;

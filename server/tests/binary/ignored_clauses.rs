@@ -55,7 +55,7 @@ const STATEMENTS: &[(&str, &[&str])] = &[
     ("ALTER FUNCTION f PARALLEL SAFE", &["PARALLEL"]),
     ("CREATE INDEX ON t USING nope (v nope_ops)", &["the method of an index", "an operator class"]),
     ("ALTER DATABASE meridian SET TABLESPACE fast", &["TABLESPACE"]),
-    ("CREATE ROLE r BYPASSRLS SYSID 1", &["REPLICATION or BYPASSRLS", "SYSID"]),
+    ("CREATE ROLE r REPLICATION SYSID 1", &["REPLICATION", "SYSID"]),
     ("ALTER ROLE r NOREPLICATION", &[]),
     ("REVOKE ALL ON t FROM r CASCADE", &[]),
     ("CREATE SEQUENCE s CACHE 1 RESTART 5", &["RESTART of a new sequence"]),

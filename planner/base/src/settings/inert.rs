@@ -70,7 +70,6 @@ pub(super) static INERT: &[Definition] = definitions! {
     "plan_cache_mode" = "auto", Kind::Enum(&["auto", "force_generic_plan", "force_custom_plan"]), false, "Controls the planner's selection of custom or generic plan.";
     "quote_all_identifiers" = "off", Kind::Bool, false, "When generating SQL fragments, quote all identifiers.";
     "random_page_cost" = "4", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a nonsequentially fetched disk page.";
-    "row_security" = "on", Kind::Bool, false, "Enable row security.";
     "seq_page_cost" = "1", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a sequentially fetched disk page.";
     "synchronize_seqscans" = "on", Kind::Bool, false, "Enable synchronized sequential scans.";
     "synchronous_commit" = "on", Kind::Enum(&["on", "off", "local", "remote_write", "remote_apply"]), false, "Sets the current transaction's synchronization level.";

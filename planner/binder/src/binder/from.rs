@@ -119,7 +119,10 @@ impl Binder<'_> {
             None => match if is_written { catalog.definition(name)? } else { catalog.relation(name)? } {
                 Found::View(view) if is_written => self.view_for_write(view)?,
                 Found::View(view) => self.view(view)?,
-                Found::Table(table) => {
+                Found::Table(mut table) => {
+                    if !is_written {
+                        self.restrict_read(&mut table)?;
+                    }
                     let sample = sample.map(|sample| self.sample(sample)).transpose()?;
                     return Ok((table.columns.clone(), Source::Table { table: Box::new(table), is_only, sample }));
                 }
@@ -163,7 +166,13 @@ impl Binder<'_> {
         inner.views = std::mem::take(&mut self.views);
         let query = self.within_view(&mut inner, &view.name, &view.query);
         self.views = inner.views;
-        Ok(self.keep_view(key, Arc::new(query.map_err(SqlError::without_place)?)))
+        let query = Arc::new(query.map_err(SqlError::without_place)?);
+        if view.is_plain {
+            return Ok(self.keep_view(key, query));
+        }
+        // The policies within a continuous aggregate are those of its reader, which differs between views.
+        self.views.remove(&key);
+        Ok(query)
     }
 
     /// Whether a stored view is being bound. It may have clauses that an earlier release accepted and ignored.

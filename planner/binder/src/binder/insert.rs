@@ -7,6 +7,7 @@ use meridian_planner_syntax::statements::insert::{ConflictTarget, Insert, Insert
 use meridian_planner_syntax::statements::update_delete::WriteTarget;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
+use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::sqlstate::GENERATED_ALWAYS;
 use sqlparser::ast;
 
@@ -14,11 +15,12 @@ use super::Binder;
 use super::clause::Clause;
 use super::errors::syntax;
 use super::ordered_defaults::omitted;
+use super::policies::{JudgedRows, commands_of};
 use super::scope::with_volatility;
 use super::targets::{NewValue, assigned_twice, null};
 use crate::Result;
 use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, insert_targets, reader_of, references};
-use crate::statement::{BoundConflict, BoundInsert, BoundSource, ConflictKey, ConflictUpdate};
+use crate::statement::{BoundConflict, BoundInsert, BoundSource, ConflictKey, ConflictUpdate, WritePolicies};
 use crate::table_columns::{listed_twice, visible_count, why_generated};
 use crate::tree::{Expr, Query, Source};
 use crate::types::{Field, Type};
@@ -60,15 +62,17 @@ impl Binder<'_> {
             conflict = Some(BoundConflict { key, update: update.transpose()? });
         }
         let returning = insert.returning.as_ref().map(|items| self.returning(&table, items, usage)).transpose()?;
-        Ok(BoundInsert {
-            table,
-            access: self.target_access(),
-            checks: self.view_checks(),
-            given,
-            source,
-            conflict,
-            returning,
-        })
+        let access = self.target_access();
+        let checks = |command, rows| self.policy_checks(&table, &access.views, &commands_of(command, &access), rows);
+        let policies =
+            WritePolicies { old_rows: Vec::new(), new_rows: checks(PolicyCommand::Insert, JudgedRows::New)? };
+        if let Some(update) = conflict.as_mut().and_then(|conflict| conflict.update.as_mut()) {
+            let stored = |command| self.policy_checks(&table, &access.views, &[command], JudgedRows::Stored);
+            update.visibility.old_rows = stored(PolicyCommand::Select)?;
+            update.policies.old_rows = stored(PolicyCommand::Update)?;
+            update.policies.new_rows = checks(PolicyCommand::Update, JudgedRows::New)?;
+        }
+        Ok(BoundInsert { table, access, policies, checks: self.view_checks(), given, source, conflict, returning })
     }
 
     /// The rows of a query for a table, and the positions of their columns.
@@ -164,7 +168,12 @@ impl Binder<'_> {
             rows.insert(assigned.len(), columns_of(PAIR, &[Field::new("number", Type::Int8)]), ColumnUse::Internal);
         }
         self.level().items.truncate(EXCLUDED);
-        Ok(ConflictUpdate { assigned, rows: OutputQuery { inputs: Some(inputs), ..rows } })
+        Ok(ConflictUpdate {
+            visibility: WritePolicies::default(),
+            policies: WritePolicies::default(),
+            assigned,
+            rows: OutputQuery { inputs: Some(inputs), ..rows },
+        })
     }
 
     /// The position in the table for each of `width` values. Generated columns take only DEFAULT.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use datafusion::common::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{Name, object_name};
+use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::sqlstate::UNDEFINED_TABLE;
 use sqlparser::ast;
 
@@ -104,6 +105,7 @@ impl Binder<'_> {
         let query = match &mut relation.source {
             Source::Table { table, .. } => {
                 let table = self.state().targets.target(&table.name)?;
+                self.restrict_target(&mut relation.source, &views, &[PolicyCommand::Update, PolicyCommand::Select])?;
                 let access = TableAccess { within: self.state().enclosing_view.clone(), views, is_read: false };
                 lock.tables.push((Arc::clone(&table), access));
                 // A transaction that has dropped a column has locked the whole table.

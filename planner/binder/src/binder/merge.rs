@@ -7,6 +7,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::statements::insert::InsertColumns;
 use meridian_planner_syntax::statements::update_delete::{WriteTarget, foreign_form};
 use meridian_proto::catalog::Table;
+use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast::{self, MergeAction, MergeClauseKind};
 
 use super::Binder;
@@ -14,13 +15,14 @@ use super::clause::Clause;
 use super::errors::syntax;
 use super::literals::integer;
 use super::operators::and;
+use super::policies::JudgedRows;
 use super::scope::with_volatility;
 use crate::Result;
 use crate::catalog::Found;
 use crate::output::{ColumnUse, OutputQuery, TARGET, references};
 use crate::registry::{Implementation, Volatility};
-use crate::statement::{BoundChange, BoundInsert, BoundMerge, BoundSource, NO_ACTION, TableAccess};
-use crate::tree::{Case, ColumnRef, Expr, From, Join, JoinKind, Node, Test};
+use crate::statement::{BoundChange, BoundInsert, BoundMerge, BoundSource, NO_ACTION, TableAccess, WritePolicies};
+use crate::tree::{Case, ColumnRef, Expr, From, Join, JoinKind, Node, Source, Test};
 use crate::types::Type;
 
 /// The columns that the join adds to those of its relations.
@@ -63,13 +65,16 @@ impl Binder<'_> {
             self.seeing(first_visible, |binder| binder.when_clause(&table, clause, number, &mut clauses))?;
         }
         let WhenClauses { matched, unmatched, mut changes, inserts, numbers } = clauses;
+        let policies = self.merge_policies(&table, &mut changes, !inserts.is_empty())?;
         // As a part of ON, the bounds of the only clause can prune chunks.
         if let ([_], [(condition, _)]) = (written.as_slice(), matched.branches.as_slice()) {
             let bounds = condition.terms().into_iter().filter(|term| is_bound(term));
             on = and(on.terms().into_iter().chain(bounds).cloned().collect());
         }
         let mut action = matched.into_number();
-        let is_volatile = on.volatility().max(action.volatility()) >= Volatility::Volatile;
+        let is_volatile = on.volatility().max(action.volatility()) >= Volatility::Volatile
+            || matches!(&self.level().query.relations[TARGET].source, Source::Table { table, .. }
+                if table.policy.as_ref().is_some_and(|policy| policy.volatility() >= Volatility::Volatile));
         let mut is_matched = Expr::new(Node::Constant(true.into()), Type::Bool);
         if !inserts.is_empty() {
             is_matched = self.is_matched(&table);
@@ -97,6 +102,7 @@ impl Binder<'_> {
                 table: Arc::clone(&table),
                 access: TableAccess::default(),
                 checks: Vec::new(),
+                policies: policies.clone(),
                 given,
                 source,
                 conflict: None,
@@ -106,6 +112,22 @@ impl Binder<'_> {
         let unmatched = inserts.into_iter().map(insert).collect();
         let access = TableAccess { is_read: true, ..TableAccess::default() };
         Ok(BoundMerge { table, access, join, matched: changes, unmatched, numbers, is_matched, is_volatile })
+    }
+
+    /// Only the policies of SELECT hide rows from the join. Returns the policies of the INSERTs.
+    fn merge_policies(&mut self, table: &Table, changes: &mut [BoundChange], inserts: bool) -> Result<WritePolicies> {
+        use PolicyCommand::{Insert, Select, Update};
+        let mut target = std::mem::replace(&mut self.level().query.relations[TARGET].source, Source::Given);
+        self.restrict_target(&mut target, &[], &[Select])?;
+        self.level().query.relations[TARGET].source = target;
+        for change in changes {
+            change.policies.old_rows = self.policy_checks(table, &[], &[change.command()], JudgedRows::Matched)?;
+            if change.command() == Update {
+                change.policies.new_rows = self.policy_checks(table, &[], &[Update, Select], JudgedRows::New)?;
+            }
+        }
+        let new_rows = self.policy_checks(table, &[], inserts.then_some(Insert).as_slice(), JudgedRows::New)?;
+        Ok(WritePolicies { old_rows: Vec::new(), new_rows })
     }
 
     fn merge_join(

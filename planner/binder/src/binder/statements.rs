@@ -14,7 +14,9 @@ use super::clause::Clause;
 use crate::Result;
 use crate::catalog::TargetCatalog;
 use crate::output::{ColumnUse, OutputQuery};
-use crate::statement::{BoundInsert, BoundOperation, BoundSource, BoundStatement, CellGroup, TableAccess};
+use crate::statement::{
+    BoundInsert, BoundOperation, BoundSource, BoundStatement, CellGroup, TableAccess, WritePolicies,
+};
 
 impl<'a> Binder<'a> {
     pub fn bind_statement(
@@ -71,6 +73,7 @@ impl<'a> Binder<'a> {
             table: Arc::clone(table),
             access: TableAccess::default(),
             checks: Vec::new(),
+            policies: WritePolicies::default(),
             given,
             source: BoundSource::Query(rows),
             conflict: None,

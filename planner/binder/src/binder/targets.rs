@@ -79,6 +79,7 @@ impl Binder<'_> {
             domains: table.schema.columns.iter().map(Column::domain_oid).collect(),
             key: Vec::new(),
             is_hypertable: table.hypertable().is_some(),
+            policy: None,
             handle,
         };
         let view = self.state().written_view.clone();

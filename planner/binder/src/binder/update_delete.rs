@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use meridian_planner_syntax::statements::update_delete::ChangeClauses;
 use meridian_proto::catalog::Table;
+use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast;
 
 use super::Binder;
 use super::clause::Clause;
+use super::policies::{JudgedRows, commands_of};
 use super::scope::Item;
 use crate::Result;
 use crate::output::{ColumnUse, TARGET};
-use crate::statement::BoundChange;
+use crate::statement::{BoundChange, WritePolicies};
 use crate::table_columns::visible_count;
 use crate::tree::{Expr, From};
 
@@ -40,10 +42,16 @@ impl Binder<'_> {
         let mut scope = std::mem::take(&mut self.level().query);
         self.expand_target(&mut scope);
         scope.relations[TARGET].columns.truncate(width);
+        let access = self.target_access();
+        let commands = commands_of(change.command(), &access);
+        self.restrict_target(&mut scope.relations[TARGET].source, &access.views, &commands)?;
+        if change.command() == PolicyCommand::Update {
+            change.policies.new_rows = self.policy_checks(&table, &access.views, &commands, JudgedRows::New)?;
+        }
         let query = Arc::make_mut(&mut change.rows.query);
         query.relations = scope.relations;
         query.from = scope.from;
-        Ok(BoundChange { returning, cursor, access: self.target_access(), ..change })
+        Ok(BoundChange { returning, cursor, access, ..change })
     }
 
     /// The change of the rows that satisfy a condition. Its query has no FROM yet.
@@ -66,6 +74,7 @@ impl Binder<'_> {
             rows,
             assigned,
             computed,
+            policies: WritePolicies::default(),
             carried_count: 0,
             is_joined,
             cursor: None,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::catalog::TablePolicies;
 use meridian_planner_binder::catalog::{Catalog, Found, TargetCatalog};
 use meridian_planner_binder::registry::{Function, Handle, Kind};
 use meridian_planner_binder::tree::{self, Expr};
@@ -78,8 +79,13 @@ impl Catalog for MemoryCatalog {
             domains: Vec::new(),
             key: Vec::new(),
             is_hypertable: false,
+            policy: None,
             handle: self.scan(name, &table)?,
         }))
+    }
+
+    fn policies(&self, _table: &Name) -> Result<Option<TablePolicies<'_>>, SqlError> {
+        Ok(None)
     }
 
     fn user_type(&self, _name: &Name) -> Option<Type> {

@@ -84,6 +84,8 @@ fn class(relation: &RelationRow) -> Named {
         ("relhasrules", (relation.is_view() || relation.is_materialized()).into()),
         ("relhasindex", relation.has_indexes.into()),
         ("relhastriggers", relation.has_triggers.into()),
+        ("relrowsecurity", relation.has_row_security.into()),
+        ("relforcerowsecurity", relation.forces_row_security.into()),
         ("relchecks", (relation.checks as i64).into()),
     ];
     if relation.kind == RelationKind::Composite {

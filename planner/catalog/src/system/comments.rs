@@ -10,6 +10,7 @@ use meridian_proto::{ColumnId, TableId};
 
 use super::code::{PG_PROC, PG_TRIGGER};
 use super::constants::{PG_CLASS, PG_NAMESPACE};
+use super::row_policies::PG_POLICY;
 use super::values::Named;
 use crate::statement_catalog::StatementCatalog;
 
@@ -69,6 +70,7 @@ fn classes(catalog: &StatementCatalog) -> HashMap<u32, u32> {
     let mut classes = HashMap::from([(PUBLIC_SCHEMA_OID, PG_NAMESPACE)]);
     for table in catalog.tables() {
         classes.insert(table.id.0, PG_CLASS);
+        classes.extend(table.row_security.policies.iter().map(|policy| (policy.oid, PG_POLICY)));
         for of in &table.constraints {
             let is_index = matches!(of.kind, ConstraintKind::Index(_)) || of.key().is_some_and(|key| key.is_index);
             classes.insert(of.oid, if is_index { PG_CLASS } else { PG_CONSTRAINT });

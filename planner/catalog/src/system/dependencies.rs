@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_logical::functions::identifiers::Objects;
 use meridian_planner_syntax::literals::relation_literals;
+use meridian_planner_syntax::policy_texts::relations_of;
 use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::type_names::types_in;
@@ -21,6 +22,7 @@ use super::objects::StatementObjects;
 use super::policy_rules;
 use super::policy_rules::Rule;
 use super::relations::{of_statement, relation_of};
+use super::row_policies::PG_POLICY;
 use super::values::Named;
 use crate::routines::lookup::definition_of;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
@@ -47,6 +49,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
                 of_routines(&objects),
                 of_constraints(catalog),
                 of_triggers(catalog),
+                of_row_policies(catalog),
                 of_policies(catalog),
             ]
             .concat()
@@ -133,6 +136,21 @@ fn of_defaults(objects: &StatementObjects) -> Vec<Named> {
                 rows.push(dependency(PG_ATTRDEF, oid, table.oid, "a"));
                 rows.extend(named.into_iter().map(|relation| dependency(PG_ATTRDEF, oid, relation, "n")));
             }
+        }
+    }
+    rows
+}
+
+fn of_row_policies(catalog: &StatementCatalog) -> Vec<Named> {
+    let (mut rows, names) = (Vec::new(), catalog.within_policy());
+    for table in catalog.tables() {
+        for policy in &table.row_security.policies {
+            let read = policy.conditions().flat_map(|text| relations_of(text));
+            let read = read.filter_map(|name| {
+                names.resolve(&name).map(|other| other.id.0).or_else(|| Some(names.object(&name)?.oid))
+            });
+            rows.push(dependency(PG_POLICY, policy.oid, table.id.0, "a"));
+            rows.extend(read.map(|relation| dependency(PG_POLICY, policy.oid, relation, "n")));
         }
     }
     rows

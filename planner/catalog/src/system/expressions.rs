@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::{Binder, Clause, Given, Parameters, Purpose};
-use meridian_planner_binder::catalog::{Catalog, Found};
+use meridian_planner_binder::catalog::{Catalog, Found, TablePolicies};
 use meridian_planner_binder::print::{Describer, relation_constants, time_constants};
 use meridian_planner_binder::registry::{Function, Kind};
 use meridian_planner_binder::tree::{Expr, Node, Query};
@@ -108,6 +108,10 @@ impl<'a> Spelling<'a> {
 impl Catalog for Spelling<'_> {
     fn relation(&self, name: &Name) -> Result<Found<'_>, SqlError> {
         Err(name.not_found())
+    }
+
+    fn policies(&self, _table: &Name) -> Result<Option<TablePolicies<'_>>, SqlError> {
+        Ok(None)
     }
 
     fn user_type(&self, name: &Name) -> Option<Type> {

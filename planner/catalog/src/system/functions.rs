@@ -28,6 +28,7 @@ use super::values::Value;
 use super::views::{updatable_columns, view_query};
 use super::{code, comments, constraints, enums, notifications, roles, sequences, signals, statements};
 use crate::actor::role_name;
+use crate::relation::Relation;
 use crate::statement_catalog::StatementCatalog;
 
 /// The catalog function of that name for a statement; `None` for other names.
@@ -154,6 +155,14 @@ static FUNCTIONS: &[Function] = &[
             if function.returns_set { format!("SETOF {name}") } else { name }
         };
         Ok(arguments.oid(0).and_then(function_by_oid).map(result).into())
+    }),
+    strict("row_security_active", &[Object], 1, GivesFlag, |context, arguments| {
+        let catalog = &context.objects.catalog;
+        let relation = object(context, arguments, 0, CatalogType::Regclass)?
+            .and_then(|oid| catalog.relation(&oid.to_string()).ok());
+        Ok(relation
+            .is_some_and(|(Relation::Table(table) | Relation::Chunk(table, _))| catalog.hides_rows(&table))
+            .into())
     }),
     visible("pg_table_is_visible", |context, arguments| {
         let relation = arguments.oid(0).and_then(|oid| context.objects.relation(oid));

@@ -85,6 +85,8 @@ pub(super) struct RelationRow {
     /// Whether the table has foreign keys, or others point to it. PostgreSQL has triggers for these, and psql looks for
     /// foreign keys only where there are triggers.
     pub has_triggers: bool,
+    pub has_row_security: bool,
+    pub forces_row_security: bool,
     /// The estimated rows of a table that was surveyed.
     pub rows: Option<i64>,
 }
@@ -154,6 +156,8 @@ impl RelationRow {
             index_method: 0,
             options: None,
             has_triggers: false,
+            has_row_security: false,
+            forces_row_security: false,
             rows: None,
         }
     }
@@ -202,6 +206,8 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
             *default = catalog.with_short_type_names(&with_short_relation_names(default, catalog));
         }
         row.rows = estimate_of(catalog, &table);
+        row.has_row_security = table.row_security.is_enabled;
+        row.forces_row_security = table.row_security.is_forced;
         row.has_triggers =
             catalog.has_triggers(table.id) || referenced.contains(&table.id) || references(&table).next().is_some();
         let indexes = table.constraints.iter().filter(|constraint| is_index(constraint));

@@ -16,7 +16,7 @@ const GROWING_SHARE_MIN: f64 = 0.1;
 
 pub(super) async fn read(definition: &Definition, catalog: StatementCatalog) -> Result<RecordBatch> {
     let mut tables = catalog.tables();
-    tables.retain(|table| catalog.check_table(table, Privileges::SELECT).is_ok());
+    tables.retain(|table| catalog.check_table(table, Privileges::SELECT).is_ok() && !catalog.hides_rows(table));
     catalog.surveyor.refresh(&tables).await;
     let known = tables.iter().filter_map(|table| Some((table, catalog.surveyor.statistics.of(table)?)));
     let known = known.filter(|(_, known)| known.sample.num_rows() > 0);

@@ -96,7 +96,7 @@ fn described(relation: &RelationRow, kind: &str) -> Named {
     ];
     if kind == "table" {
         row.extend([("hasindexes", relation.has_indexes.into()), ("hastriggers", relation.has_triggers.into())]);
-        row.extend([("hasrules", false.into()), ("rowsecurity", false.into())]);
+        row.extend([("hasrules", false.into()), ("rowsecurity", relation.has_row_security.into())]);
     }
     row
 }

@@ -97,6 +97,47 @@ impl Clock {
     }
 }
 
+/// A call that only reads the session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum SessionInput {
+    Clock(Clock),
+    User,
+    SessionUser,
+    Setting { name: String, is_optional: bool },
+}
+
+impl SessionInput {
+    /// `arguments` has `None` for each one that is no constant.
+    pub(crate) fn find(kernel: &str, arguments: &[Option<&ScalarValue>]) -> Option<Self> {
+        Some(match (Kind::find(kernel)?, arguments) {
+            (kind, _) if kind.is_clock() => Self::Clock(Clock(kind)),
+            (Kind::User, _) => Self::User,
+            (Kind::SessionUser, _) => Self::SessionUser,
+            (Kind::Setting, [Some(ScalarValue::Utf8(Some(name)))]) => {
+                Self::Setting { name: name.clone(), is_optional: false }
+            }
+            (Kind::Setting, [Some(ScalarValue::Utf8(Some(name))), Some(ScalarValue::Boolean(Some(is_optional)))]) => {
+                Self::Setting { name: name.clone(), is_optional: *is_optional }
+            }
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn data_type(&self) -> DataType {
+        if let Self::Clock(clock) = self { clock.data_type() } else { DataType::Utf8 }
+    }
+
+    pub(crate) fn value(&self, environment: &Environment) -> std::result::Result<ScalarValue, SqlError> {
+        Ok(match self {
+            Self::Clock(clock) => clock.value(environment),
+            Self::User => environment.user.as_str().into(),
+            Self::SessionUser => environment.session_user.as_str().into(),
+            Self::Setting { name, is_optional: true } => ScalarValue::Utf8(environment.settings().get(name).ok()),
+            Self::Setting { name, is_optional: false } => ScalarValue::Utf8(Some(environment.settings().get(name)?)),
+        })
+    }
+}
+
 impl Kind {
     fn find(name: &str) -> Option<Self> {
         Some(match name {

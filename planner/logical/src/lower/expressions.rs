@@ -52,6 +52,7 @@ impl Lowering<'_> {
                 Some(generic) => generic.placeholder(*index, &expr.of).map(|(expr, of)| Value::new(expr, of)),
                 None => Value::null(&expr.of.arrow(None)),
             },
+            _ if self.is_session_value(expr) => self.session_value(expr),
             _ => self.bound_height(|lowering| lowering.computed(expr)),
         }
     }

@@ -154,6 +154,9 @@ impl Lowering<'_> {
         let mut plan =
             LogicalPlanBuilder::scan(self.qualifier(alias), provider_as_source(Arc::clone(provider)), None)?.build()?;
         self.infinite_times.note_table(plan.schema(), table.is_hypertable);
+        if let Some(policy) = &table.policy {
+            plan = self.under_policy(plan, policy)?;
+        }
         // The rows of a hypertable belong to its chunks.
         if is_only && table.is_hypertable {
             plan = filtered(plan, lit(false))?;

@@ -35,6 +35,9 @@ impl Lowering<'_> {
     }
 
     pub(super) fn kernel(&mut self, name: &str, arguments: Vec<Value>) -> Result<Value> {
+        if let Some(input) = self.session_input(name, &arguments) {
+            return Ok(input);
+        }
         if let (Some(generic), Some(clock)) = (self.statement.generic, Clock::find(name)) {
             return Ok(Value::new(generic.clock(clock), clock.data_type()));
         }

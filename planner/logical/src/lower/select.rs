@@ -72,7 +72,12 @@ impl Lowering<'_> {
         Ok(Rows { plan, columns: keys })
     }
 
-    fn apply_where(&mut self, mut plan: LogicalPlan, query: &Query, written: Vec<&tree::Expr>) -> Result<LogicalPlan> {
+    pub(super) fn apply_where(
+        &mut self,
+        mut plan: LogicalPlan,
+        query: &Query,
+        written: Vec<&tree::Expr>,
+    ) -> Result<LogicalPlan> {
         let (mut terms, mut has_gate) = (Vec::with_capacity(written.len()), false);
         for term in written {
             let expr = self.ordered_value(term)?.expr;

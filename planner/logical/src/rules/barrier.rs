@@ -1,4 +1,4 @@
-//! The boundary of a view with `security_barrier`. A reader's expression sees only the rows that the view returns,
+//! The boundary of a policy or a view with `security_barrier`. A reader's expression sees only the rows that pass it,
 //! unless it is leakproof: it has no effects, and fails on no value. Leakproof conditions move into the view, where
 //! they prune. DataFusion's rules move no other expression through an operator that they do not know.
 
@@ -6,9 +6,9 @@ use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, Result, internal_err};
-use datafusion::logical_expr::utils::{conjunction, split_conjunction, split_conjunction_owned};
+use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{
     Distinct, Expr, ExprSchemable, Extension, Filter, LogicalPlan, Operator, UserDefinedLogicalNodeCore,
 };
@@ -23,11 +23,16 @@ pub(crate) struct SecurityBarrier {
     input: Arc<LogicalPlan>,
     /// Conditions that have moved below, so that the optimizer's next pass does not add an implied one again.
     passed: Vec<Expr>,
+    is_policy: bool,
 }
 
 impl SecurityBarrier {
     pub(crate) fn above(input: LogicalPlan) -> LogicalPlan {
-        Self { input: Arc::new(input), passed: Vec::new() }.into_plan()
+        Self { input: Arc::new(input), passed: Vec::new(), is_policy: false }.into_plan()
+    }
+
+    pub(crate) fn above_policy(input: LogicalPlan) -> LogicalPlan {
+        Self { input: Arc::new(input), passed: Vec::new(), is_policy: true }.into_plan()
     }
 
     pub(crate) fn of(plan: &LogicalPlan) -> Option<&Self> {
@@ -39,7 +44,9 @@ impl SecurityBarrier {
     }
 
     fn lets_pass(&self, condition: &Expr) -> bool {
-        is_leakproof(condition, self.input.schema()) && are_safe_to_inline(&self.input, &condition.column_refs())
+        let schema = self.input.schema();
+        (if self.is_policy { is_leakproof_once_bound(condition, schema) } else { is_leakproof(condition, schema) })
+            && are_safe_to_inline(&self.input, &condition.column_refs())
     }
 }
 
@@ -62,7 +69,45 @@ pub(super) fn filter_below_barrier(plan: &LogicalPlan) -> Option<Transformed<Log
     }
     let passed = [barrier.passed.as_slice(), &moving].concat();
     let input = Arc::new(filtered(LogicalPlan::clone(&barrier.input), moving));
-    Some(Transformed::yes(filtered(SecurityBarrier { input, passed }.into_plan(), staying)))
+    Some(Transformed::yes(filtered(SecurityBarrier { input, passed, ..*barrier }.into_plan(), staying)))
+}
+
+/// Removes each barrier of a policy that holds nothing back from a filtered scan. The plan is then that of the written
+/// condition, with all its fast paths. `is_exposed`: a condition above might leak.
+pub(crate) fn without_idle_barriers(plan: LogicalPlan, is_exposed: bool) -> Result<Transformed<LogicalPlan>> {
+    if let Some(barrier) = SecurityBarrier::of(&plan)
+        .filter(|barrier| barrier.is_policy && !is_exposed && is_filtered_scan(&barrier.input))
+    {
+        return Ok(Transformed::yes(LogicalPlan::clone(&barrier.input)));
+    }
+    let is_exposed = is_exposed
+        || matches!(plan, LogicalPlan::Filter(_) | LogicalPlan::Join(_) | LogicalPlan::Extension(_)) && {
+            let schema = merge_schema(&plan.inputs());
+            !plan.expressions().iter().all(|condition| is_leakproof(condition, &schema))
+        };
+    deeper(|| plan.map_children(|input| without_idle_barriers(input, is_exposed)))
+}
+
+fn is_filtered_scan(mut plan: &LogicalPlan) -> bool {
+    while matches!(plan, LogicalPlan::Filter(_) | LogicalPlan::Projection(_) | LogicalPlan::Limit(_)) {
+        plan = plan.inputs()[0];
+    }
+    matches!(plan, LogicalPlan::TableScan(_) | LogicalPlan::EmptyRelation(_))
+}
+
+/// Also accepts parts such as `now() - interval '1 day'` in a cached plan. A scan under policies is not bound unless
+/// they have become constants.
+fn is_leakproof_once_bound(expr: &Expr, schema: &DFSchema) -> bool {
+    let search = expr.apply(|part| {
+        Ok(if is_leakproof_itself(part, schema) {
+            TreeNodeRecursion::Continue
+        } else if !part.any_column_refs() && part.exists(|inner| Ok(matches!(inner, Expr::Placeholder(_))))? {
+            TreeNodeRecursion::Jump
+        } else {
+            TreeNodeRecursion::Stop
+        })
+    });
+    !expr.is_volatile() && search.is_ok_and(|end| end != TreeNodeRecursion::Stop)
 }
 
 fn filtered(input: LogicalPlan, terms: Vec<Expr>) -> LogicalPlan {
@@ -152,7 +197,7 @@ impl UserDefinedLogicalNodeCore for SecurityBarrier {
 
     fn with_exprs_and_inputs(&self, _exprs: Vec<Expr>, inputs: Vec<LogicalPlan>) -> Result<Self> {
         let Ok([input]) = <[LogicalPlan; 1]>::try_from(inputs) else { return internal_err!("a barrier has one input") };
-        Ok(Self { input: Arc::new(input), passed: self.passed.clone() })
+        Ok(Self { input: Arc::new(input), passed: self.passed.clone(), ..*self })
     }
 
     fn necessary_children_exprs(&self, output_columns: &[usize]) -> Option<Vec<Vec<usize>>> {

@@ -33,10 +33,6 @@ fn pushed(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionP
     let [child] = plan.children()[..] else { return plan.map_children(pushed) };
     let input = pushed(Arc::clone(child))?;
     if let Some(scan) = input.data.downcast_ref::<RemoteScanExec>() {
-        // A shard runs a fragment's operators in order. Its leaf may try a filter earlier, but drops that try's errors.
-        if plan.is::<BarrierExec>() {
-            return Ok(Transformed::yes(Arc::new(scan.behind_barrier()?)));
-        }
         let has_same_input = scan.targets().targets.len() == 1
             && (!input.transformed || Arc::ptr_eq(child.properties(), scan.fragment().properties()));
         let is_kept = has_same_input && (plan.is::<FilterExec>() || plan.is::<ProjectionExec>());
@@ -68,6 +64,10 @@ pub fn absorbed(
     scan: &RemoteScanExec,
     mode: ChildrenPropertiesMode,
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    // A shard runs a fragment's operators in order. Its leaf may try a filter earlier, but drops that try's errors.
+    if plan.is::<BarrierExec>() {
+        return Ok(Some(Arc::new(scan.behind_barrier()?)));
+    }
     if let Some(sort) = plan.downcast_ref::<SortExec>()
         && let Some(sorted) = sorted_parts(sort, scan)?
     {

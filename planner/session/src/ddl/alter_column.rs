@@ -94,6 +94,9 @@ impl DdlExecutor<'_> {
         let (column, what) = (named_column(&table, name)?.id, format!("column {name} of table {}", table.name));
         check_no_dimension(&table, column, name, "drop")?;
         self.remove_views(self.views_of_column(&table, name, &catalog), &what, cascade, cancel).await?;
+        for (owner, policy) in self.policies_of_column(&table, name, &catalog) {
+            self.remove_policy(&owner, &policy, &what, cascade).await?;
+        }
         for trigger in self.triggers_of_column(&table, name, "")? {
             self.cascade_to(cascade, &what, &format!("trigger {}", trigger.name))?;
             self.session.keep(Command::DropObject { oid: trigger.oid })?;
@@ -281,7 +284,7 @@ impl DdlExecutor<'_> {
         self.session.store_columns(table.id, cancel).await?;
         let update =
             backfill_update(&Name { schema: Some(table.namespace.clone()), name: table.name.clone() }, values)?;
-        Box::pin(self.session.dml().write(&update, &[], cancel)).await.map(drop)
+        Box::pin(self.session.dml().rewrite(table, &update, cancel)).await
     }
 }
 

@@ -117,6 +117,9 @@ impl DdlExecutor<'_> {
             if !self.views_of_column(&table, &old.name, &catalog).is_empty() {
                 return Err(SqlError::unsupported("cannot alter type of a column used by a view or rule"));
             }
+            if !self.policies_of_column(&table, &old.name, &catalog).is_empty() {
+                return Err(SqlError::unsupported("cannot alter type of a column used in a policy definition"));
+            }
             if !computed_from(&table, &old.name).is_empty() {
                 return Err(SqlError::unsupported("cannot alter type of a column used by a generated column"));
             }

@@ -187,7 +187,9 @@ impl DdlExecutor<'_> {
         if !catalog.actor.is_member(owner) {
             return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
         }
-        self.session.keep(Command::ChangeAccess { object, change: AccessChange::Own(owner) })
+        let command = Command::ChangeAccess { object, change: AccessChange::Own(owner) };
+        Self::check_new_owners(std::slice::from_ref(&command), catalog)?;
+        self.session.keep(command)
     }
 }
 

@@ -7,6 +7,7 @@ use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::own_columns::{rename_whole_row, unqualify_columns};
+use meridian_planner_syntax::policy_texts::rename_row;
 use meridian_planner_syntax::statement::ObjectChange;
 use meridian_planner_syntax::statements::alter_table::{NewType, TableAction, TableChange};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint};
@@ -99,8 +100,17 @@ impl DdlExecutor<'_> {
         action: &TableAction,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (table, catalog) = self.session.definition(id).await?;
+        let (mut table, catalog) = self.session.definition(id).await?;
         match action {
+            TableAction::Policy { name, change } => Box::pin(self.change_policy(table, name, change, &catalog)).await,
+            TableAction::EnableRowSecurity(is_enabled) => {
+                table.row_security.is_enabled = *is_enabled;
+                self.keep_row_security(table, &catalog)
+            }
+            TableAction::ForceRowSecurity(is_forced) => {
+                table.row_security.is_forced = *is_forced;
+                self.keep_row_security(table, &catalog)
+            }
             TableAction::AddColumn(new) => Box::pin(self.add_column(table, new, &catalog, cancel)).await,
             TableAction::DropColumn { name, if_exists, cascade } => match named_column(&table, name) {
                 Ok(_) => self.drop_column(id, name, *cascade, cancel).await,
@@ -193,6 +203,7 @@ impl DdlExecutor<'_> {
         self.redirect_views(catalog, (&table.namespace, &table.name), &path(&moved))?;
         unqualify_columns(&mut moved);
         rename_whole_row(&mut moved, &table.name)?;
+        rename_row(&mut moved, &table.name)?;
         self.session.keep_table(moved.clone())?;
         self.follow_relation((&table.namespace, &table.name), &path(&moved), catalog).await?;
         self.follow_type((&table.namespace, &table.name), &path(&moved), &self.session.current_catalog()).await?;

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::constraints::find_index;
 use super::objects::{no_object, owned_object};
+use super::policies::find_policy;
 use super::{DdlExecutor, done, named_column, no_column, no_constraint};
 
 impl DdlExecutor<'_> {
@@ -69,6 +70,7 @@ fn commented(on: &Commented, catalog: &StatementCatalog) -> Result<(u32, ColumnI
             let table = owned(catalog.resolve(name).map_or_else(|| catalog.target(name), Ok)?)?;
             return Ok((table.id.0, named_column(&table, column)?.id));
         }
+        Commented::Policy(table, name) => find_policy(&*owned(catalog.target(table)?)?, name)?.oid,
         Commented::Constraint(table, name) => {
             let table = owned(catalog.target(table)?)?;
             table.constraints.iter().find(|of| of.name == *name).ok_or_else(|| no_constraint(name, &table.name))?.oid

@@ -95,8 +95,11 @@ impl DdlExecutor<'_> {
             return Err(SqlError::unsupported(message).with_hint("Write the row as ROW(...) in the view."));
         }
         let columns: Vec<_> = table.schema.columns.iter().map(|column| column.name.clone()).collect();
+        let policies = self.policy_readers(&name, catalog);
         self.session.keep_table(table)?;
-        self.keep_meanings(readers, &name, &columns, naming).await
+        self.keep_meanings(readers, &name, &columns, naming).await?;
+        let Some(naming) = naming else { return Ok(()) };
+        self.follow_column(policies, naming).await
     }
 
     /// Gives a new text to each view whose text means something else now that a relation has these columns.

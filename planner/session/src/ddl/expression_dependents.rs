@@ -101,6 +101,11 @@ impl DdlExecutor<'_> {
         what: &str,
         cascade: bool,
     ) -> Result<(), SqlError> {
+        for policy in &table.row_security.policies {
+            if policy.conditions().any(|text| uses(self, text, table)) {
+                self.remove_policy(table, &policy.name, what, cascade).await?;
+            }
+        }
         for constraint in &table.constraints {
             if constraint_texts(constraint).iter().any(|text| uses(self, text, table)) {
                 self.cascade_to(cascade, what, &format!("constraint {} on table {}", constraint.name, table.name))?;

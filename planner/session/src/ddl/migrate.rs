@@ -49,7 +49,7 @@ impl DdlExecutor<'_> {
         self.partition(&HypertableCall { table: table.clone(), create_default_indexes: false, ..call.clone() }, cancel)
             .await?;
         let copy = Insert::of_query(table, parse_query_text(&format!("SELECT * FROM {}", path(&old)))?);
-        Box::pin(self.session.dml().write(&Statement::Insert(Arc::new(copy)), &[], cancel)).await?;
+        Box::pin(self.session.dml().rewrite(&old, &Statement::Insert(Arc::new(copy)), cancel)).await?;
         let (new, _) = self.session.definition(id).await?;
         let number = new.hypertable().map_or(0, |hypertable| hypertable.id);
         self.replace_table(&old, new, &catalog).map(|()| number)
@@ -80,7 +80,7 @@ impl DdlExecutor<'_> {
             self.session
                 .keep(Command::SetSetting { name: bucket_setting(new.id.0), value: Some(bucket.to_owned()) })?;
         }
-        let Table { namespace, name, mut constraints, mut generated, .. } = old.clone();
+        let Table { namespace, name, mut constraints, mut generated, row_security, .. } = old.clone();
         constraints.iter_mut().flat_map(|of| &mut of.columns).for_each(|id| *id = renumbered(*id));
         generated.iter_mut().for_each(|of| of.column = renumbered(of.column));
         self.session.keep(Command::DropTable { namespace: namespace.clone(), name: name.clone(), if_exists: false })?;
@@ -89,6 +89,7 @@ impl DdlExecutor<'_> {
             name,
             constraints,
             generated,
+            row_security,
             in_sync_min: old.in_sync_min,
             ..new
         })?;

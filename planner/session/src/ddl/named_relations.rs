@@ -12,6 +12,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Assignment;
 use meridian_planner_syntax::literals::{is_cast_to_text, replace_literals};
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::policy_texts::{relations_of, with_relations};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_planner_syntax::type_names::types_in;
 use meridian_proto::catalog::Table;
@@ -35,7 +36,9 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         let follow = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
             let places = ddl.places_of(from, text, table, catalog).into_iter();
-            replace_literals(text, &places.map(|place| (place, to.to_owned())).collect::<Vec<_>>())
+            let text = replace_literals(text, &places.map(|place| (place, to.to_owned())).collect::<Vec<_>>())?;
+            let mut moved = |read: &Name| Name::parse(to).ok().filter(|_| is_relation(read, from.0, from.1));
+            Ok(if may_name(&text, from.1) { with_relations(&text, &mut moved) } else { text })
         };
         self.rewrite_expressions(&follow).await?;
         for expression in self.code_expressions() {
@@ -61,7 +64,9 @@ impl DdlExecutor<'_> {
         let names_it = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
             dropped.iter().all(|other| other.id != table.id)
                 && may_name(text, relation.1)
-                && (has_row_type(text, relation) || !ddl.places_of(relation, text, table, &catalog).is_empty())
+                && (has_row_type(text, relation)
+                    || relations_of(text).iter().any(|read| is_relation(read, relation.0, relation.1))
+                    || !ddl.places_of(relation, text, table, &catalog).is_empty())
         };
         self.detach_expressions(&names_it, what, cascade).await?;
         let uses = |ddl: &DdlExecutor<'_>, code: &CodeExpression| {
@@ -120,7 +125,7 @@ impl DdlExecutor<'_> {
     }
 
     fn named_relations(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Vec<(Place, Name)> {
-        let to = Assignment::to(Clause::Argument, &[]);
+        let to = Assignment::to(Clause::Where, &[]);
         let Ok(tree) = parse_expression(text) else { return Vec::new() };
         let query = uninterrupted(|| self.session.planning(&catalog.unchecked()).bind_value(&tree, table, to).ok());
         let constants = query.iter().flat_map(relation_constants).filter(|(place, _)| !is_cast_to_text(&tree, *place));

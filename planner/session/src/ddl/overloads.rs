@@ -81,7 +81,7 @@ impl DdlExecutor<'_> {
 
     /// `None` if an expression of a table is not valid in this catalog.
     pub(super) fn bound_value(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Option<Query> {
-        let to = Assignment::to(Clause::Argument, &[]);
+        let to = Assignment::to(Clause::Where, &[]);
         uninterrupted(|| {
             self.session.planning(&within_view(catalog)).bind_value(&parse_expression(text).ok()?, table, to).ok()
         })

@@ -19,6 +19,7 @@ use meridian_planner_syntax::statements::roles::{
 use meridian_proto::command::Command;
 use meridian_proto::database::{Database, no_database};
 use meridian_proto::object::ObjectKind;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{
     AccessChange, BOOTSTRAP, DATABASE_OWNER, DefaultGrant, EVERYBODY, Grant, Membership, ObjectClass, ObjectName,
     PUBLIC_SCHEMA_OID, Privileges, Role,
@@ -153,6 +154,7 @@ impl DdlExecutor<'_> {
                 }
                 self.propose_or_keep(commands, &catalog, cancel).await?;
                 Box::pin(self.remove_owned(&roles, *cascade, &catalog, cancel)).await?;
+                Box::pin(self.release_policies(&roles)).await?;
             }
         }
         Ok(done(statement.tag()))
@@ -181,6 +183,7 @@ impl DdlExecutor<'_> {
         if commands.is_empty() {
             return Ok(());
         }
+        Self::check_new_owners(&commands, catalog)?;
         match &mut self.session.transaction {
             Some(open) => commands.into_iter().for_each(|command| open.push(&catalog.view, command)),
             None => {
@@ -393,7 +396,7 @@ impl DdlExecutor<'_> {
         Ok(granted)
     }
 
-    fn grantees(&self, roles: &[RoleSpec], catalog: &StatementCatalog) -> Result<Vec<RoleId>, SqlError> {
+    pub(super) fn grantees(&self, roles: &[RoleSpec], catalog: &StatementCatalog) -> Result<Vec<RoleId>, SqlError> {
         let of =
             |role: &RoleSpec| if *role == RoleSpec::Everybody { Ok(EVERYBODY) } else { self.role_of(role, catalog) };
         roles.iter().map(of).collect()
@@ -433,6 +436,12 @@ impl DdlExecutor<'_> {
 
     /// The options as they are stored: no password, but its verifier.
     fn read_options(&mut self, options: &RoleOptions, catalog: &StatementCatalog) -> Result<ReadOptions, SqlError> {
+        if options.bypasses_row_security == Some(true) {
+            if !catalog.actor.is_superuser {
+                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be superuser to give a role BYPASSRLS"));
+            }
+            catalog.view.cluster_version().require(ClusterVersion::SECOND, "BYPASSRLS")?;
+        }
         let verifier = match &options.password {
             Some(Some(password)) if password.is_empty() => {
                 self.session.notice(
@@ -481,6 +490,7 @@ impl ReadOptions {
             (self.given.creates_roles, &mut role.creates_roles),
             (self.given.creates_databases, &mut role.creates_databases),
             (self.given.can_login, &mut role.can_login),
+            (self.given.bypasses_row_security, &mut role.bypasses_row_security),
         ];
         for (given, flag) in flags {
             *flag = given.unwrap_or(*flag);
@@ -546,7 +556,12 @@ pub(super) fn check_manages(catalog: &StatementCatalog, role: RoleId, options: &
         return Ok(());
     }
     let is_above = catalog.view.roles().any(|other| other.id == role && other.is_superuser);
-    if !catalog.actor.creates_roles || is_above || options.is_superuser.is_some() {
+    let bypasses = catalog.view.roles().any(|other| other.id == role && other.bypasses_row_security);
+    if !catalog.actor.creates_roles
+        || is_above
+        || options.is_superuser.is_some()
+        || options.bypasses_row_security == Some(false) && bypasses
+    {
         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied"));
     }
     Ok(())
@@ -560,6 +575,7 @@ fn holdings(commands: &[Command], catalog: &StatementCatalog) -> Option<String> 
         let oids = view.tables().map(|table| table.id.0).chain(view.objects().map(|object| object.oid));
         let mut all = oids.chain([database.id.0, PUBLIC_SCHEMA_OID]).map(|oid| view.access(oid));
         all.any(|access| is_dropped(access.owner) || access.grants.iter().any(|grant| is_dropped(grant.grantee)))
+            || view.tables().any(|table| table.row_security.roles().any(is_dropped))
             || view.jobs().flat_map(|job| &job.action).any(|action| is_dropped(action.owner))
     };
     let lines =

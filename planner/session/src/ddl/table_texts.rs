@@ -1,4 +1,4 @@
-//! The SQL of a table's definition: its defaults, generated columns, checks, and the expressions of its indexes.
+//! The SQL of a table's definition: its defaults, generated columns, checks, policies, and expressions of indexes.
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::statements::indexes::IndexShape;
@@ -11,7 +11,8 @@ pub(super) fn all_texts(table: &Table) -> Vec<String> {
         GeneratedKind::Stored(text) => Some(text.clone()),
         GeneratedKind::Identity { .. } => None,
     });
-    defaults.chain(generated).chain(table.constraints.iter().flat_map(constraint_texts)).collect()
+    let policies = table.row_security.policies.iter().flat_map(|policy| policy.conditions()).cloned();
+    defaults.chain(generated).chain(policies).chain(table.constraints.iter().flat_map(constraint_texts)).collect()
 }
 
 pub(super) fn constraint_texts(constraint: &Constraint) -> Vec<String> {
@@ -33,6 +34,7 @@ pub(super) fn with_texts(
     let replace = |text: &mut String| rewrite(text).map(|new| *text = new);
     let mut new = table.clone();
     new.schema.columns.iter_mut().filter_map(|column| column.default.as_mut()).try_for_each(replace)?;
+    new.row_security.conditions_mut().try_for_each(replace)?;
     for generated in &mut new.generated {
         if let GeneratedKind::Stored(text) = &mut generated.kind {
             replace(text)?;

@@ -16,11 +16,13 @@ use meridian_planner_syntax::statement::{CopyFrom, CopySource, CopyTo};
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
+use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUERY_CANCELED};
 use tokio_util::sync::CancellationToken;
 
 use super::copy_condition::CopyCondition;
 use super::executor::WriteExecutor;
+use super::policy_checker::PolicyChecker;
 use super::routine_host::{RoutineHost, RowCode};
 use super::rows::RowMaker;
 use super::table_keys::refers_to_itself;
@@ -62,10 +64,26 @@ impl WriteExecutor<'_> {
         self.begin_events(&catalog, &table, &[TriggerEvent::Insert], &[]).await?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let name = table.name.clone();
-        let writer = TableWriter::new(table, snapshot, None, &catalog, cancel);
+        let mut writer = TableWriter::new(table, snapshot, None, &catalog, cancel);
+        writer.policies = self.copy_policies(&writer, &[], &[PolicyCommand::Insert])?.new_rows;
         self.session.copy =
             Some(CopyState { writer, maker, statement: Box::new(copy.clone()), reads_table, is_whole: false });
         Ok(CopyIn { table: name, options, is_parquet: copy.file.parquet.is_some(), columns, modifiers })
+    }
+
+    /// The policies of these commands, for the stored and the new rows of a COPY.
+    pub(super) fn copy_policies(
+        &self,
+        writer: &TableWriter,
+        old: &[PolicyCommand],
+        new: &[PolicyCommand],
+    ) -> Result<PolicyChecker, SqlError> {
+        let TableWriter { table, catalog, cancel, .. } = writer;
+        if !catalog.hides_rows(table) {
+            return Ok(PolicyChecker::default());
+        }
+        let planning = self.session.planning(catalog);
+        self.policy_checker(&planning.bind_policies(table, old, new)?, table, &planning, catalog, cancel)
     }
 
     /// The options, completed by the encoding of the data.

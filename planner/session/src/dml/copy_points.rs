@@ -8,6 +8,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
+use meridian_proto::row_security::PolicyCommand::{Select, Update};
 use meridian_proto::sqlstate::RAISE_EXCEPTION;
 
 use super::constraint_checker::Merging;
@@ -81,6 +82,9 @@ impl WriteExecutor<'_> {
             let Ok(whole) = convert(rows).and_then(|columns| copy.maker.complete(&columns, count)) else {
                 return Ok(false);
             };
+            if writer.policies.check(&whole).await.is_err() {
+                return Ok(false);
+            }
             let own = self.session.gateway.begin(self.session.pid);
             if !Box::pin(own.insert_unique(&writer.table, whole, writer.snapshot.stamp())).await? {
                 return Ok(false);
@@ -128,7 +132,11 @@ impl WriteExecutor<'_> {
             [whole] => whole.clone(),
             parts => concat_batches(parts[0].schema_ref(), parts)?,
         };
-        if let Some(merging) = merging(copy, identity_count) {
+        if let Some(mut merging) = merging(copy, identity_count) {
+            merging.visible = self.copy_policies(&copy.writer, &[Select], &[])?.old_rows;
+            if merging.may_update {
+                merging.update_policies = self.copy_policies(&copy.writer, &[Update], &[Update, Select])?;
+            }
             if merging.may_update && self.is_firing() {
                 self.begin_events(&copy.writer.catalog, &copy.writer.table, &[TriggerEvent::Update], &merging.fields)
                     .await?;
@@ -157,7 +165,7 @@ fn merging(copy: &CopyState, identity_count: usize) -> Option<Merging> {
     let (identity, fields) =
         given.iter().partition(|position| given[..identity_count].contains(position) || is_in_key(**position));
     let may_update = copy.writer.catalog.check_table(table, Privileges::UPDATE).is_ok();
-    Some(Merging { identity, fields, may_update, refused: Vec::new() })
+    Some(Merging { identity, fields, may_update, ..Merging::default() })
 }
 
 /// Applies `complete` to the rows. A part that fails is halved until the bad row stands alone.

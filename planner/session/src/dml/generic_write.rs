@@ -48,7 +48,8 @@ impl GenericWrite {
     pub fn for_insert(model: &Insert, planning: &Planning, generic: &GenericPlanBuilder<'_>) -> Option<Self> {
         let values = model.simple_values()?;
         let BoundOperation::Insert(insert) = planning.bind_insert(model).ok()?.main else { return None };
-        let is_self_contained = insert.queries().all(|rows| rows.is_scalar() && !rows.calls_routine());
+        let is_self_contained = insert.queries().all(|rows| rows.is_scalar() && !rows.calls_routine())
+            && insert.all_policies().all(|policies| policies.is_self_contained());
         if !is_self_contained || insert.source.query().is_some() || insert.given.len() != values.width {
             return None;
         }
@@ -68,6 +69,7 @@ impl GenericWrite {
     /// Only the query of a change depends on its constants, as long as RETURNING has just columns.
     pub fn for_change(change: &BoundChange, planning: &Planning, generic: &GenericPlanBuilder<'_>) -> Option<Self> {
         if change.rows.calls_routine()
+            || !change.policies.is_self_contained()
             || change.returning.as_ref().is_some_and(|returning| returning.positions.is_none())
         {
             return None;
@@ -97,6 +99,7 @@ impl GenericWrite {
                     table: Arc::clone(&insert.table),
                     access: insert.access.clone(),
                     checks: insert.checks.clone(),
+                    policies: insert.policies.clone(),
                     given: insert.given.clone(),
                     source: BoundSource::Values(Arc::clone(values), Vec::new()),
                     conflict: insert.conflict.clone(),

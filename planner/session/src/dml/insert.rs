@@ -107,6 +107,7 @@ impl WriteExecutor<'_> {
         if let Some(open) = &mut self.session.transaction {
             open.inserts_mut().was_guarded = writer.is_guarded();
         }
+        writer.policies = self.policies_in(&insert.policies, &insert.table, context)?.new_rows;
         writer.returned = (insert.returning.is_some() || !insert.checks.is_empty()).then(Vec::new);
         writer.evaluates_returned = !insert.checks.is_empty()
             || insert.returning.as_ref().is_some_and(|returning| returning.positions.is_none());
@@ -120,10 +121,10 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<RowMaker, SqlError> {
         if let Some(cached) = context.generic.and_then(|generic| generic.maker(&self.environment_in(context))) {
-            return Ok(cached);
+            return Ok(cached.under(&writer.policies));
         }
         let maker = RowMaker::new(Arc::clone(&writer.table), given.to_vec(), &self.planning_in(context))?;
-        Ok(self.for_triggers(maker, TriggerEvent::Insert))
+        Ok(self.for_triggers(maker.under(&writer.policies), TriggerEvent::Insert))
     }
 
     /// The answer for the rows that the writer has taken since the last one.

@@ -18,7 +18,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::statement::BoundSource;
-use meridian_planner_binder::statement::{BoundChange, BoundInsert};
+use meridian_planner_binder::statement::{BoundChange, BoundInsert, WritePolicies};
 use meridian_planner_binder::types::EnumType;
 use meridian_planner_binder::types::Enums;
 use meridian_planner_generic::clocks::ClockParameters;
@@ -37,6 +37,7 @@ use meridian_proto::types::RecordField;
 use meridian_proto::uuidv7::Uuid;
 
 use super::copy_condition::CopyCondition;
+use super::policy_checker::PolicyChecks;
 
 /// Builds whole rows of a table from the columns that a statement provides.
 pub(crate) struct RowMaker {
@@ -46,6 +47,8 @@ pub(crate) struct RowMaker {
     sources: Vec<Source>,
     condition: Option<CopyCondition>,
     checks: Vec<RowCheck>,
+    /// The writer applies these. The maker only reports them in place of a violated constraint, as PostgreSQL does.
+    policies: PolicyChecks,
     /// Positions of the columns with enum types.
     enums: Vec<(usize, Arc<EnumType>)>,
     /// The type of each column, with composite types resolved.
@@ -105,6 +108,7 @@ impl RowMaker {
             given,
             sources,
             condition: None,
+            policies: PolicyChecks::default(),
             checks,
             enums,
             format,
@@ -137,6 +141,7 @@ impl RowMaker {
             given: self.given.clone(),
             sources,
             condition: None,
+            policies: PolicyChecks::default(),
             checks,
             enums: self.enums.clone(),
             types: self.types.clone(),
@@ -159,6 +164,7 @@ impl RowMaker {
         !self.is_tied_to_statement
             && has_own_columns
             && insert.access.views.is_empty()
+            && insert.all_policies().all(WritePolicies::is_empty)
             && insert.queries().all(is_self_contained)
     }
 
@@ -189,6 +195,10 @@ impl RowMaker {
 
     pub(crate) fn is_draft(&self) -> bool {
         self.is_draft
+    }
+
+    pub(super) fn under(self, policies: &PolicyChecks) -> Self {
+        Self { policies: policies.clone(), ..self }
     }
 
     /// Skips rows that do not satisfy the condition.
@@ -244,7 +254,10 @@ impl RowMaker {
         if self.is_draft {
             return Ok(RecordBatch::try_new(loose_columns(&self.table)?.1, arrays)?);
         }
-        self.check_nulls(&arrays)?;
+        if let Err(violation) = self.check_nulls(&arrays) {
+            self.policies.check_scalars(&RecordBatch::try_new(loose_columns(&self.table)?.1, arrays)?)?;
+            return Err(violation);
+        }
         // Held rows are split by their times only after their statement was answered.
         if let Some(position) = self.uuid_time() {
             let mut uuids = arrays[position].as_fixed_size_binary().iter().flatten().filter_map(Uuid::of_bytes);
@@ -257,6 +270,7 @@ impl RowMaker {
                 if let Some(violation) = &check.violation {
                     return Err(violation.clone());
                 }
+                self.policies.check_scalars(&whole)?;
                 let message = format!(
                     "new row for relation \"{}\" violates check constraint \"{}\"",
                     self.table.name, check.name

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::constraint_checker::{Admitted, ConstraintChecker, Hashes, Merging, Upsert, Watch};
 use super::executor::WriteExecutor;
+use super::policy_checker::PolicyChecks;
 use crate::dml::table_keys::{keys_of, refers_to_itself};
 use crate::statement_snapshot::StatementSnapshot;
 
@@ -46,6 +47,7 @@ pub(crate) struct TableWriter {
     /// The table's keys, from the first rows on.
     watch: Option<Watch>,
     pub upsert: Option<Upsert>,
+    pub(super) policies: PolicyChecks,
     /// `None` unless the rows are points, which are merged into known ones.
     pub merging: Option<Merging>,
     /// Referenced keys that exist; `None` for a table without foreign keys.
@@ -78,6 +80,7 @@ impl TableWriter {
             own: None,
             upsert,
             merging: None,
+            policies: PolicyChecks::default(),
             referenced,
         }
     }
@@ -144,6 +147,7 @@ impl WriteExecutor<'_> {
         if batch.num_rows() == 0 {
             return Ok(());
         }
+        writer.policies.check(&batch).await?;
         if let Some(first) = writer.unchecked.take() {
             self.check_first(writer, first).await?;
         } else if self.may_check_in_write(writer) {

@@ -205,6 +205,7 @@ impl WriteExecutor<'_> {
             if rows.num_rows() == 0 {
                 continue;
             }
+            writer.policies.check(&rows).await?;
             self.renew(&mut writer.snapshot);
             let before_checks = self.session.write_state().queue.len();
             self.hold(writer, rows).await?;
@@ -257,7 +258,7 @@ impl WriteExecutor<'_> {
         }
     }
 
-    /// Fires the BEFORE ROW triggers of an UPDATE or DELETE.
+    /// Fires the BEFORE ROW triggers of an UPDATE or DELETE, and checks its policies.
     pub(super) async fn before_change(
         &mut self,
         table: &Arc<Table>,
@@ -265,8 +266,10 @@ impl WriteExecutor<'_> {
         snapshot: &mut StatementSnapshot,
         context: &WriteContext<'_>,
     ) -> Result<Changed, SqlError> {
+        changed.policies.old_rows.check(&changed.gone).await?;
         self.renew(snapshot);
         if changed.gone.num_rows() == 0 || self.before_row(table, event_of(&changed.gone, &changed.come)).is_empty() {
+            changed.policies.new_rows.check(&changed.come).await?;
             return Ok(changed);
         }
         let mut checker = self.checker(None, context.catalog, snapshot.command, context.cancel);
@@ -274,6 +277,7 @@ impl WriteExecutor<'_> {
         self.give_back(checker);
         self.renew(snapshot);
         let (kept, gone, come) = passed?;
+        changed.policies.new_rows.check(&come).await?;
         let mut written = changed.written;
         if written.num_rows() > 0 {
             written = filter_record_batch(&written, &kept)?;
@@ -282,7 +286,13 @@ impl WriteExecutor<'_> {
             let columns = [come.columns(), &written.columns()[come.num_columns()..]].concat();
             written = RecordBatch::try_new(written.schema(), columns)?;
         }
-        Ok(Changed { gone, come, written, splits_twins: splits_twins(table, &changed.gone, &kept)? })
+        Ok(Changed {
+            gone,
+            come,
+            written,
+            splits_twins: splits_twins(table, &changed.gone, &kept)?,
+            policies: changed.policies,
+        })
     }
 
     /// Fires BEFORE ROW triggers, computes the generated columns of the rows that they return, and checks those rows.

@@ -38,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 use self::pushed::Way;
 use super::constraint_checker::{ReplacedFilter, has_references, may_have_twins};
 use super::executor::WriteExecutor;
+use super::policy_checker::PolicyChecker;
 use super::routine_host::RoutineHost;
 use super::rows::RowMaker;
 use super::table_writer::commit_own;
@@ -56,6 +57,7 @@ struct SearchPlan {
     is_ready: bool,
     /// Builds the new rows; `None` for DELETE.
     maker: Option<RowMaker>,
+    policies: PolicyChecker,
     /// Positions in the table of the computed columns, which are the query's last.
     computed: Vec<usize>,
     /// Positions in the query of the columns that RETURNING needs from other tables.
@@ -94,6 +96,7 @@ pub(crate) struct Changed {
     pub written: RecordBatch,
     /// Whether BEFORE triggers have skipped a row that equals one in `gone`.
     pub splits_twins: bool,
+    pub(super) policies: PolicyChecker,
 }
 
 impl WriteExecutor<'_> {
@@ -160,7 +163,7 @@ impl WriteExecutor<'_> {
         let (mut own, mut count, mut outcome) = (None, 0, None);
         while !search.is_done {
             let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
-            let Changed { gone, come, written, splits_twins } =
+            let Changed { gone, come, written, splits_twins, .. } =
                 self.before_change(table, changed, &mut snapshot, context).await?;
             self.check_views(&change.checks, table, &come, context).await?;
             if let Some(cursor) = change.cursor.as_ref().filter(|_| gone.num_rows() > 0) {
@@ -262,7 +265,8 @@ impl WriteExecutor<'_> {
             None => RowMaker::for_change(change, &planning)?,
             cached => cached,
         };
-        let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
+        let policies = self.policies_in(&change.policies, table, context)?;
+        let maker = maker.map(|maker| self.for_triggers(maker.under(&policies.new_rows), TriggerEvent::Update));
         let stored = context.schema_of(table);
         let mut written =
             if maker.as_ref().is_some_and(RowMaker::is_draft) { loose_columns(table)?.1 } else { Arc::clone(&stored) };
@@ -275,6 +279,7 @@ impl WriteExecutor<'_> {
             query,
             is_ready,
             maker,
+            policies,
             computed,
             carried,
             stored,
@@ -383,7 +388,7 @@ impl Search {
             Some(_) if self.plan.carried.is_empty() => written.clone(),
             Some(_) => written.project(&(0..width).collect::<Vec<_>>())?,
         };
-        Ok(Changed { gone, come, written, splits_twins: false })
+        Ok(Changed { gone, come, written, splits_twins: false, policies: self.plan.policies.clone() })
     }
 
     fn written_rows(&self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {

@@ -9,7 +9,7 @@ use datafusion::scalar::ScalarValue;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::{ColumnUse, OutputQuery};
-use meridian_planner_binder::statement::BoundStatement;
+use meridian_planner_binder::statement::{BoundStatement, WritePolicies};
 use meridian_planner_binder::types::Type;
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -22,6 +22,7 @@ use tracing::debug;
 
 use super::executor::WriteExecutor;
 use super::generic_write::GenericWrite;
+use super::policy_checker::PolicyChecker;
 use super::routine_host::RoutineHost;
 use crate::plan_cache::Asked;
 use crate::query::PlannedQuery;
@@ -95,6 +96,18 @@ impl<'a> WriteContext<'a> {
 impl WriteExecutor<'_> {
     pub(crate) fn planning_in<'a>(&'a self, context: &WriteContext<'a>) -> Planning<'a> {
         Planning::new(&self.session.gateway.base, self.environment_in(context), context.catalog)
+    }
+
+    pub(super) fn policies_in(
+        &self,
+        policies: &WritePolicies,
+        table: &Table,
+        context: &WriteContext<'_>,
+    ) -> Result<PolicyChecker, SqlError> {
+        if policies.is_empty() {
+            return Ok(PolicyChecker::default());
+        }
+        self.policy_checker(policies, table, &self.planning_in(context), context.catalog, context.cancel)
     }
 
     /// All plans get the same clocks. A trigger may have opened a transaction or changed settings, though.

@@ -24,6 +24,8 @@ pub(crate) struct WriteState {
     pub(super) queues_foreign_keys: bool,
     /// Whether one of several parts replaces rows, so that a key which exists now may be gone at the end.
     pub(super) has_changing_parts: bool,
+    /// The table whose rows DDL rewrites, whatever its policies hide.
+    pub rewritten: Option<TableId>,
     /// The rows of an operation that changes them one at a time. Its functions may change all others.
     pub pending: Option<(TableId, Arc<PendingSet>)>,
     /// The results so far of a RETURNING that is evaluated after each row.

@@ -10,6 +10,7 @@ use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement, TableUse};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::spool::StoredRows;
+use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_planner_syntax::statements::insert::Insert;
 use meridian_planner_syntax::statements::update_delete::foreign_form;
@@ -39,6 +40,19 @@ impl WriteExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.run(syntax_of(statement)?, parameters, cancel).await
+    }
+
+    /// Runs the write by which DDL changes or copies all rows of a table.
+    pub(crate) async fn rewrite(
+        &mut self,
+        table: &Table,
+        statement: &Statement,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        self.session.write_state_mut().rewritten = Some(table.id);
+        let outcome = self.write(statement, &[], cancel).await;
+        self.session.write_state_mut().rewritten = None;
+        outcome.map(drop)
     }
 
     /// Runs a query in which the binder has found row locks.
@@ -262,9 +276,14 @@ pub(crate) fn syntax_of(statement: &Statement) -> Result<WriteSyntax<'_>, SqlErr
 fn without_hidden_values(mut error: SqlError, statement: &BoundStatement, catalog: &StatementCatalog) -> SqlError {
     let is_hidden = |used: TableUse<'_>| {
         let has_only_given_values = used.privileges == Privileges::INSERT && used.access.views.is_empty();
-        !has_only_given_values && catalog.check_table(used.table, Privileges::SELECT).is_err()
+        catalog.hides_rows(used.table)
+            || !has_only_given_values && catalog.check_table(used.table, Privileges::SELECT).is_err()
     };
+    // The action of a foreign key may fail on a row of another table.
+    let about =
+        error.about.as_ref().map(|about| Name { schema: Some(about.schema.clone()), name: about.table.clone() });
+    let is_protected = about.and_then(|name| catalog.resolve(&name)).is_some_and(|table| catalog.hides_rows(&table));
     let is_violation = error.about.is_some() || error.sqlstate == WITH_CHECK_OPTION_VIOLATION;
-    error.detail.take_if(|_| is_violation && statement.table_uses().any(is_hidden));
+    error.detail.take_if(|_| is_protected || is_violation && statement.table_uses().any(is_hidden));
     error
 }

@@ -316,6 +316,13 @@ impl Session {
 
     fn document(&self, options: ExplainOptions, explained: Explained, hides_constants: bool) -> Document {
         let Explained { part, was_kept, planning, execution } = explained;
+        // Counts and the keys of joins would tell about the rows that policies hide.
+        let catalog = self.current_catalog();
+        let hides_rows =
+            options.analyze && part.plans().into_iter().flat_map(tables_of).any(|table| catalog.hides_rows(&table));
+        let hides_constants = hides_constants || hides_rows && part.may_inline_rows();
+        let options =
+            ExplainOptions { analyze: options.analyze && !hides_rows, costs: options.costs && !hides_rows, ..options };
         let (view, format) = (self.gateway.cluster.catalog.current(), self.format());
         let text_of = |value: &ScalarValue, of: &SqlType| text_of(value, of, &format);
         let shown = Shown {

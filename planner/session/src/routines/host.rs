@@ -19,7 +19,7 @@ use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::supervision::Limits;
 use meridian_planner_catalog::routines::function::{Calls, Host, Results};
-use meridian_planner_catalog::statement_catalog::{Overlay, StatementCatalog};
+use meridian_planner_catalog::statement_catalog::{Overlay, PolicySubject, StatementCatalog};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{INSUFFICIENT_RESOURCES, INTERNAL_ERROR};
 use meridian_proto::{CommandId, TableId, Ts};
@@ -131,6 +131,9 @@ impl SessionHost {
 impl Session {
     /// Completes a statement's catalog by what running code needs and imposes.
     pub(crate) fn with_code(&self, mut catalog: StatementCatalog) -> StatementCatalog {
+        if let Some(table) = self.code.running.writes.rewritten {
+            catalog.policy_subject = PolicySubject::ExemptOn(table);
+        }
         let overlay = Arc::make_mut(&mut catalog.overlay);
         overlay.host = Some(Arc::new(Arc::clone(&self.code.host) as Arc<dyn Host>));
         (overlay.trigger_depth, overlay.node) = (self.code.level.trigger_depth, self.code.level.node);

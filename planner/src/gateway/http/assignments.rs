@@ -45,6 +45,11 @@ pub async fn create_copy(call: &mut Call, bucket: &Bucket, source: &Table) -> Re
     let schema = create_schema(call, bucket, &source.namespace).await?;
     let create = |view: &CatalogView| match view.table_by_name(&schema, &source.name) {
         Some(_) => Ok(Vec::new()),
+        // A copy would have the table's grants without its policies.
+        None if source.row_security.is_enabled => {
+            let message = format!("table \"{}\" has row-level security, and belongs to another bucket", source.name);
+            Err(SqlError::unsupported(message).with_hint(format!("Create the table in schema \"{schema}\".")))
+        }
         None => Ok(copy_table(view, source, &schema)),
     };
     if compare_and_swap(call, &create).await? {

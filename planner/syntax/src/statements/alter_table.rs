@@ -3,6 +3,7 @@
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::Token;
@@ -58,6 +59,12 @@ pub enum TableAction {
         default: Option<Box<ast::Expr>>,
     },
     SetType(NewType),
+    EnableRowSecurity(bool),
+    ForceRowSecurity(bool),
+    Policy {
+        name: String,
+        change: PolicyChange,
+    },
     /// SET or RESET of options that only views have.
     ViewOptions(Vec<OptionChange>),
     /// SET or RESET of `min_in_sync_replicas`.
@@ -97,6 +104,21 @@ pub enum TableAction {
         index: WrittenConstraint,
         if_not_exists: bool,
     },
+}
+
+#[derive(Clone, Debug)]
+pub enum PolicyChange {
+    Create { command: PolicyCommand, is_permissive: bool, clauses: PolicyClauses },
+    Alter(PolicyClauses),
+    Rename(String),
+    Drop { if_exists: bool },
+}
+
+#[derive(Clone, Debug)]
+pub struct PolicyClauses {
+    pub roles: Option<Vec<RoleSpec>>,
+    pub using: Option<Box<ast::Expr>>,
+    pub check: Option<Box<ast::Expr>>,
 }
 
 #[derive(Clone, Debug)]
@@ -219,6 +241,10 @@ fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> 
                 ast::Owner::SessionUser => RoleSpec::Session,
             },
         }],
+        AlterTableOperation::EnableRowLevelSecurity => vec![TableAction::EnableRowSecurity(true)],
+        AlterTableOperation::DisableRowLevelSecurity => vec![TableAction::EnableRowSecurity(false)],
+        AlterTableOperation::ForceRowLevelSecurity => vec![TableAction::ForceRowSecurity(true)],
+        AlterTableOperation::NoForceRowLevelSecurity => vec![TableAction::ForceRowSecurity(false)],
         AlterTableOperation::ValidateConstraint { name } => {
             vec![TableAction::ValidateConstraint { name: identifier(&name) }]
         }

@@ -106,6 +106,11 @@ pub(crate) fn comment_on(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             let (table, column) = super::sequences::owner_of(cursor).ok().flatten().ok_or_else(unqualified)?;
             Commented::Column(table, column)
         }
+        "policy" => {
+            let name = cursor.identifier()?;
+            cursor.expect_word("on")?;
+            Commented::Policy(qualified(cursor)?, name)
+        }
         "constraint" => {
             let name = cursor.identifier()?;
             cursor.expect_word("on")?;

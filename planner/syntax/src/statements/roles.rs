@@ -87,6 +87,7 @@ pub struct RoleOptions {
     pub inherits: Option<bool>,
     pub creates_roles: Option<bool>,
     pub creates_databases: Option<bool>,
+    pub bypasses_row_security: Option<bool>,
     pub can_login: Option<bool>,
     /// -1: no limit.
     pub connections_max: Option<i64>,
@@ -144,7 +145,10 @@ fn statement(role: RoleStatement) -> Statement {
 }
 
 /// A comma-separated list.
-fn list<T>(cursor: &mut Cursor, mut one: impl FnMut(&mut Cursor) -> Result<T, SqlError>) -> Result<Vec<T>, SqlError> {
+pub(super) fn list<T>(
+    cursor: &mut Cursor,
+    mut one: impl FnMut(&mut Cursor) -> Result<T, SqlError>,
+) -> Result<Vec<T>, SqlError> {
     let mut all = vec![one(cursor)?];
     while cursor.eat(&Token::Comma) {
         all.push(one(cursor)?);
@@ -199,8 +203,9 @@ fn options(cursor: &mut Cursor) -> Result<RoleOptions, SqlError> {
             "createrole" | "createuser" => options.creates_roles = Some(is_on),
             "createdb" => options.creates_databases = Some(is_on),
             "login" => options.can_login = Some(is_on),
-            // There is neither streaming replication nor row security.
-            "replication" | "bypassrls" => ignore(&[(is_on, "REPLICATION or BYPASSRLS")]),
+            "bypassrls" => options.bypasses_row_security = Some(is_on),
+            // There is no streaming replication.
+            "replication" => ignore(&[(is_on, "REPLICATION")]),
             _ => other_option(cursor, &word, &mut options)?,
         }
     }

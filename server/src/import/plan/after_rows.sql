@@ -63,5 +63,20 @@ SELECT statement, false FROM (
                                 format('%L::%s', max(range_end), replace(column_type, 'uuid', 'timestamptz'))))
     FROM chunks JOIN hypertables USING (rel) JOIN dimensions USING (rel)
     WHERE is_compressed AND dimension_number = 1 GROUP BY rel, column_type
+    UNION ALL
+    SELECT 13, rel, format('ALTER TABLE %s %s ROW LEVEL SECURITY', rel, word)
+    FROM tables, LATERAL (VALUES ('ENABLE', relrowsecurity), ('FORCE', relforcerowsecurity)) flags (word, is_set)
+    WHERE is_set
+    UNION ALL
+    -- A table's policies are one step, since the permissive ones alone would show too much.
+    SELECT 14, rel, string_agg(
+        format('CREATE POLICY %I ON %s AS %s FOR %s TO %s%s%s', polname, rel,
+               CASE WHEN polpermissive THEN 'PERMISSIVE' ELSE 'RESTRICTIVE' END,
+               CASE polcmd WHEN 'r' THEN 'SELECT' WHEN 'a' THEN 'INSERT' WHEN 'w' THEN 'UPDATE' WHEN 'd' THEN 'DELETE'
+                           ELSE 'ALL' END,
+               CASE polroles WHEN '{0}' THEN 'PUBLIC' ELSE array_to_string(polroles::regrole[], ', ') END,
+               ' USING (' || pg_get_expr(polqual, rel) || ')', ' WITH CHECK (' || pg_get_expr(polwithcheck, rel) || ')'),
+        E';\n' ORDER BY polname)
+    FROM tables JOIN pg_policy ON polrelid = rel GROUP BY rel
 ) steps (stage, place, statement)
 ORDER BY stage, place, statement

@@ -16,7 +16,7 @@ chunks AS (
         range_start timestamptz, range_end timestamptz, range_start_integer bigint, range_end_integer bigint)
 ),
 relations AS (
-    SELECT c.oid::regclass AS rel, relkind, relrowsecurity
+    SELECT c.oid::regclass AS rel, relkind, relrowsecurity, relforcerowsecurity
     FROM pg_class c JOIN schemas s ON s.oid = relnamespace
     WHERE NOT relispartition AND c.oid NOT IN (TABLE of_extensions)
       AND c.oid NOT IN (SELECT jsonb_array_elements_text(input->'excluded')::regclass::oid FROM given)

@@ -10,7 +10,8 @@ UNION ALL
 SELECT format('%s no longer inherits from %s, so queries and views of %2$s miss its rows', rel, inhparent::regclass)
 FROM tables JOIN pg_inherits ON inhrelid = rel
 UNION ALL
-SELECT format('row security of %s is not copied', rel) FROM tables WHERE relrowsecurity
+SELECT format('policy %I of %s needs its roles in the target: %s', polname, rel, array_to_string(polroles::regrole[], ', '))
+FROM tables JOIN pg_policy ON polrelid = rel WHERE polroles <> '{0}'
 UNION ALL
 SELECT format('table %s has no columns and is not copied', rel) FROM tables WHERE rel NOT IN (SELECT rel FROM columns)
 UNION ALL

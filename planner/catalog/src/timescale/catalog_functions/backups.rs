@@ -9,6 +9,7 @@ use meridian_backup::{BackupOptions, DatabaseRestore, Point, Relation, Restored,
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::policy_texts::rename_row;
 use meridian_proto::command::Command;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time_mark::{MARK_SPACING_US, RESTORE_POINT_PREFIX};
@@ -65,6 +66,9 @@ pub(super) async fn restore_table(mut call: Call) -> Answer {
         search_path: call.catalog.search_path.clone(),
         caller: call.catalog.actor.role,
         redirect_sequences,
+        rename_row: |table, from| {
+            rename_row(table, from).map_err(|error| meridian_proto::Refusal::catalog(&error.sqlstate, error.message))
+        },
     };
     asked.point.skips_damaged = call.flag()? == Some(true);
     call.tell_restored(runner.restore_table(&asked).await?)

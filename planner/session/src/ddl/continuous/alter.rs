@@ -94,9 +94,12 @@ impl DdlExecutor<'_> {
         let ObjectKind::View(view) = &mut renamed.kind else { return Ok(()) };
         to.clone_into(view.columns.iter_mut().find(|name| *name == from).ok_or_else(|| no_column(from, &name.name))?);
         let (readers, columns) = (self.readers(&name, catalog), view.columns.clone());
+        let (policies, naming) =
+            (self.policy_readers(&name, catalog), Naming { relation: &name, from: Some(from), to });
         self.session.keep(Command::AlterObject(renamed))?;
         self.rename_column(Table::clone(&aggregate.materialization), from, to, catalog).await?;
-        self.keep_meanings(readers, &name, &columns, Some(Naming { relation: &name, from: Some(from), to })).await
+        self.keep_meanings(readers, &name, &columns, Some(naming)).await?;
+        self.follow_column(policies, naming).await
     }
 
     /// Makes all buckets stale in the aggregates whose materializations were truncated.

@@ -68,13 +68,14 @@ impl DdlExecutor<'_> {
         if new.has_rows {
             self.check_outside_block("CREATE MATERIALIZED VIEW ... WITH DATA")?;
         }
-        let mut design = Design::try_new(new, catalog, &self.session.planning(catalog))?;
+        let mut design = Design::try_new(new, catalog, &self.session.planning(&catalog.clone().without_policies()))?;
         let materialization = match &new.materialization {
             Some(table) => design.adopt(table, catalog)?,
             None => Box::pin(self.create_materialization(&design, catalog, cancel)).await?,
         };
         let kind = ObjectKind::View(design.into_view(materialization, new.is_real_time));
         let view = self.keep_new_object(Object::new(namespace, new.name.name.clone(), kind), catalog).await?;
+        self.session.current_catalog().check_aggregate_owners(catalog)?;
         if new.has_rows {
             self.session.notice(
                 "NOTICE",

@@ -86,6 +86,8 @@ impl DdlExecutor<'_> {
         let catalog = self.session.statement_catalog(&snapshot);
         let aggregate = find(&catalog, refresh.view)?;
         self.session.check_unclaimed(&snapshot.view)?;
+        // The owner may have lost a membership or BYPASSRLS.
+        catalog.check_aggregate_owner(&aggregate)?;
         let (catalog, grid) = (aggregate.owners_catalog(&catalog), aggregate.grid()?);
         let (before, live) = (&aggregate.continuous.progress, live_times(&aggregate, &catalog));
         let stale = self.stale_buckets(refresh, &aggregate, &catalog, snapshot.ts, cancel).await?;

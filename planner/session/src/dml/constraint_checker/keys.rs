@@ -317,6 +317,9 @@ impl ConstraintChecker {
             return Ok(Some(Admitted { written: new.clone(), new, is_written: verdict.is_new }));
         };
         let (passed, gone, changed) = self.fire_before(table, gone, changed, snapshot).await?;
+        if let Some(upsert) = upsert {
+            upsert.policies.new_rows.check(&changed).await?;
+        }
         let chosen: Vec<usize> = chosen
             .values()
             .set_indices()

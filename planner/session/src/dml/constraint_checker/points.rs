@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow::array::{DynComparator, RecordBatch, UInt32Array, make_comparator};
+use arrow::buffer::BooleanBuffer;
 use arrow::compute::{SortOptions, concat_batches, take_record_batch};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::plan::Planning;
@@ -15,10 +16,12 @@ use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use super::ConstraintChecker;
 use super::keys::{Admitted, Watch};
 use super::unique::RowKeys;
+use crate::dml::policy_checker::{PolicyChecker, PolicyChecks};
 use crate::dml::rows::RowMaker;
 use crate::statement_snapshot::StatementSnapshot;
 
 /// How the rows of a statement meet known ones.
+#[derive(Default)]
 pub(crate) struct Merging {
     /// Positions of the columns in which the rows of one point agree.
     pub identity: Vec<usize>,
@@ -26,6 +29,9 @@ pub(crate) struct Merging {
     pub fields: Vec<usize>,
     /// Whether the role may change stored rows.
     pub may_update: bool,
+    /// The policies of SELECT. A point that meets a hidden row is rejected, whether or not their values are equal.
+    pub visible: PolicyChecks,
+    pub update_policies: PolicyChecker,
     /// Rows of the last batch that have the key of another point, or would make a change that is not allowed.
     pub refused: Vec<(usize, SqlError)>,
 }
@@ -63,7 +69,8 @@ impl ConstraintChecker {
         let (stored_count, mut hashes) = (stored.num_rows(), watch.hashes(&stored)?);
         hashes.iter_mut().zip(offered_hashes).for_each(|(hashes, offered)| hashes.extend(offered));
         let all = if stored_count == 0 { rows.clone() } else { concat_batches(rows.schema_ref(), [&stored, rows])? };
-        let verdict = merging.judge(&all, stored_count, &hashes)?;
+        let is_visible = merging.visible.passing(&stored).await?;
+        let verdict = merging.judge(&all, &is_visible, &hashes)?;
         let format = Arc::clone(&self.environment.format);
         let violation =
             |(row, key): &(usize, usize)| (row - stored_count, watch.keys[*key].violated(table, &all, *row, &format));
@@ -73,7 +80,7 @@ impl ConstraintChecker {
         {
             let (gone, offered): (Vec<_>, Vec<_>) = verdict.changed.into_iter().unzip();
             let (gone, offered) = (rows_at(&all, gone)?, rows_at(&all, offered)?);
-            self.set_fields(&snapshot, watch, table, gone, &offered, &merging.fields).await?;
+            self.set_fields(&snapshot, watch, table, gone, &offered, merging).await?;
         }
         let mut is_written = vec![false; rows.num_rows()];
         verdict.new.iter().for_each(|row| is_written[*row as usize - stored_count] = true);
@@ -88,16 +95,18 @@ impl ConstraintChecker {
         table: &Arc<Table>,
         gone: RecordBatch,
         offered: &RecordBatch,
-        fields: &[usize],
+        merging: &Merging,
     ) -> Result<(), SqlError> {
+        merging.update_policies.old_rows.check(&gone).await?;
         let mut columns = gone.columns().to_vec();
-        fields.iter().for_each(|position| columns[*position] = Arc::clone(offered.column(*position)));
+        merging.fields.iter().for_each(|position| columns[*position] = Arc::clone(offered.column(*position)));
         let come = {
             let planning = Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
             let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;
             maker.complete(&columns, gone.num_rows())?
         };
         let (_, gone, come) = self.fire_before(table, gone, come, snapshot).await?;
+        merging.update_policies.new_rows.check(&come).await?;
         // The batch's new rows are not sent yet, so a changed key could not be checked against them.
         if watch.hashes(&gone)? != watch.hashes(&come)? {
             let message = format!("a repeated point would change a unique key of table \"{}\"", table.name);
@@ -108,8 +117,9 @@ impl ConstraintChecker {
 }
 
 impl Merging {
-    /// `hashes` has the hashes of all rows, for each key.
-    fn judge(&self, all: &RecordBatch, stored_count: usize, hashes: &[RowKeys]) -> Result<Verdict, SqlError> {
+    /// `hashes` has the hashes of all rows, for each key. `is_visible` has one flag for each stored row.
+    fn judge(&self, all: &RecordBatch, is_visible: &BooleanBuffer, hashes: &[RowKeys]) -> Result<Verdict, SqlError> {
+        let stored_count = is_visible.len();
         let (identity, fields) = (Likeness::try_new(all, &self.identity)?, Likeness::try_new(all, &self.fields)?);
         let mut firsts = vec![HashMap::with_capacity_and_hasher(all.num_rows(), Prehashed::default()); hashes.len()];
         let (mut lasts, mut verdict) = (vec![None; all.num_rows()], Verdict::default());
@@ -124,7 +134,7 @@ impl Merging {
                 continue;
             }
             let is_allowed = if first < stored_count {
-                self.may_update || fields.are_equal(first, row)
+                is_visible.value(first) && (self.may_update || fields.are_equal(first, row))
             } else {
                 hashes.iter().all(|of| of[first] == of[row])
             };

@@ -21,6 +21,7 @@ use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 use super::ConstraintChecker;
 use crate::dml::compiled_conflict::{CompiledConflict, ConflictValues};
 use crate::dml::executor::WriteExecutor;
+use crate::dml::policy_checker::{PolicyChecker, PolicyChecks};
 use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
 use crate::stream::{cancellable, start};
@@ -30,6 +31,7 @@ pub(crate) struct Upsert {
     /// Names of the keys whose conflicts the clause handles.
     pub arbiters: Vec<String>,
     update: Option<Update>,
+    pub(super) policies: PolicyChecker,
 }
 
 struct Update {
@@ -37,6 +39,7 @@ struct Update {
     given: Vec<usize>,
     values: NewValues,
     has_condition: bool,
+    visible: PolicyChecks,
     maker: RowMaker,
 }
 
@@ -68,8 +71,10 @@ impl Upsert {
         let cached = context.generic.and_then(|generic| generic.conflict(planning.environment()));
         let CompiledConflict { arbiters, values, maker } =
             cached.map_or_else(|| CompiledConflict::try_new(conflict, table, &planning), Ok)?;
-        let Some((ConflictUpdate { assigned, rows }, maker)) = conflict.update.as_ref().zip(maker) else {
-            return Ok(Self { arbiters, update: None });
+        let Some((ConflictUpdate { assigned, rows, visibility, policies }, maker)) =
+            conflict.update.as_ref().zip(maker)
+        else {
+            return Ok(Self { arbiters, update: None, policies: PolicyChecker::default() });
         };
         let has_condition = rows.query.condition.is_some();
         let values = if let Some(compiled) = values {
@@ -82,8 +87,14 @@ impl Upsert {
                 stored: context.stored.clone(),
             }))
         };
-        let maker = executor.for_triggers(maker, TriggerEvent::Update);
-        Ok(Self { arbiters, update: Some(Update { given: assigned.clone(), values, has_condition, maker }) })
+        let visible = executor.policies_in(visibility, table, context)?.old_rows;
+        let policies = executor.policies_in(policies, table, context)?;
+        let maker = executor.for_triggers(maker.under(&policies.new_rows), TriggerEvent::Update);
+        Ok(Self {
+            arbiters,
+            policies,
+            update: Some(Update { given: assigned.clone(), values, has_condition, visible, maker }),
+        })
     }
 
     pub(crate) fn changes_rows(&self) -> bool {
@@ -104,11 +115,14 @@ impl Upsert {
         let Some(update) = &self.update else {
             return Ok((vec![false; old.num_rows()].into(), old.slice(0, 0), old.slice(0, 0)));
         };
+        // PostgreSQL evaluates WHERE first, which lets it probe a hidden row.
+        update.visible.check(old).await?;
         let (chosen, values) = match &update.values {
             NewValues::Compiled(compiled) => compiled.evaluate(old, offered)?,
             NewValues::Queried(queried) => Box::pin(queried.evaluate(checker, old, offered)).await?,
         };
         let gone = filter_record_batch(old, &chosen)?;
+        self.policies.old_rows.check(&gone).await?;
         let mut new = gone.columns().to_vec();
         update.given.iter().zip(values).for_each(|(position, values)| new[*position] = values);
         let changed = update.maker.complete(&new, gone.num_rows())?;

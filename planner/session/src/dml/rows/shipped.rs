@@ -81,7 +81,7 @@ impl RowMaker {
     pub(crate) fn refuse(&self, row: Vec<u8>) -> Result<(), SqlError> {
         let row = decode_rows(&row.into(), &loose_columns(&self.table)?.1).map_err(Refusal::from)?;
         let fitted = row.columns().iter().zip(&self.table.schema.columns).map(|(value, of)| fit(Arc::clone(value), of));
-        self.checked(fitted.collect::<Result<_, _>>()?, row.num_rows())?;
+        self.policies.check_scalars(&self.checked(fitted.collect::<Result<_, _>>()?, row.num_rows())?)?;
         // A volatile CHECK may hold the second time.
         Err(SqlError::new(
             CHECK_VIOLATION,
@@ -143,6 +143,7 @@ impl Draft<'_> {
                 conditions.push(is_not_null(column(&self.plan, *position))?);
             }
         }
+        conditions.extend(self.maker.policies.scalars());
         Ok(conjunction(conditions.into_iter().chain(self.maker.checks.iter().map(|of| Arc::clone(&of.condition)))))
     }
 }

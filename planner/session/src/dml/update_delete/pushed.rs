@@ -110,6 +110,7 @@ impl WriteExecutor<'_> {
             (fires, "the table has row triggers"),
             (self.results_read(change.into(), context), "a volatile function reads the changed rows"),
             (!change.checks.is_empty(), "a view has a check option"),
+            (change.policies.new_rows.iter().any(|check| !check.passing.is_scalar()), "a policy has a subquery"),
             (is_update && moves, "a partitioning column is set"),
             (!is_update && keys_of(table).any(|(_, key)| !key.is_plain()), "a key has an expression or a condition"),
             (is_update && touches_keys(change, &self.planning_in(context)), "a column of a key or foreign key is set"),

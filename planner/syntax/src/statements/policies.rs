@@ -1,0 +1,64 @@
+//! CREATE, ALTER and DROP POLICY, as actions on the policy's table.
+
+use meridian_planner_base::error::SqlError;
+use meridian_proto::row_security::PolicyCommand;
+use sqlparser::ast;
+use sqlparser::tokenizer::Token;
+
+use super::alter_table::{PolicyChange, PolicyClauses, TableAction, TableChange};
+use super::roles::{list, role};
+use crate::name::Name;
+use crate::statement::Statement;
+use crate::tokens::Cursor;
+use crate::trees::parse_within;
+
+/// `verb` is the statement's first word.
+pub(crate) fn parse_policy(cursor: &mut Cursor, verb: &str) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let if_exists = verb == "drop" && cursor.eat_words(&["if", "exists"]);
+    let name = cursor.identifier()?;
+    cursor.expect_word("on")?;
+    let table = cursor.qualified().map(|(schema, name)| Name { schema, name })?;
+    let (tag, change) = match verb {
+        "create" => ("CREATE POLICY", new_policy(cursor)?),
+        "alter" if cursor.eat_words(&["rename", "to"]) => ("ALTER POLICY", PolicyChange::Rename(cursor.identifier()?)),
+        "alter" => ("ALTER POLICY", PolicyChange::Alter(clauses(cursor)?)),
+        _ => {
+            // No object depends on a policy, so both words mean the same.
+            let _ = cursor.eat_word("cascade") || cursor.eat_word("restrict");
+            ("DROP POLICY", PolicyChange::Drop { if_exists })
+        }
+    };
+    cursor.expect_end()?;
+    let actions = vec![TableAction::Policy { name, change }];
+    Ok(Statement::AlterTable(TableChange { table, if_exists, actions, tag }.into()))
+}
+
+fn new_policy(cursor: &mut Cursor) -> Result<PolicyChange, SqlError> {
+    let is_permissive = cursor.eat_words(&["as", "permissive"]) || !cursor.eat_words(&["as", "restrictive"]);
+    let mut command = PolicyCommand::All;
+    if cursor.eat_word("for") {
+        let named = PolicyCommand::ALL.into_iter().find(|known| cursor.eat_word(&known.word().to_ascii_lowercase()));
+        command = named.ok_or_else(|| cursor.error())?;
+    }
+    Ok(PolicyChange::Create { command, is_permissive, clauses: clauses(cursor)? })
+}
+
+fn clauses(cursor: &mut Cursor) -> Result<PolicyClauses, SqlError> {
+    Ok(PolicyClauses {
+        roles: cursor.eat_word("to").then(|| list(cursor, role)).transpose()?,
+        using: cursor.eat_word("using").then(|| condition(cursor)).transpose()?,
+        check: cursor.eat_words(&["with", "check"]).then(|| condition(cursor)).transpose()?,
+    })
+}
+
+fn condition(cursor: &mut Cursor) -> Result<Box<ast::Expr>, SqlError> {
+    cursor.expect(&Token::LParen)?;
+    let tokens = cursor.up_to_close()?;
+    if let ast::Statement::Query(query) = parse_within(cursor.text, "SELECT 1 WHERE (", tokens, ")")?
+        && let Some(condition) = query.body.as_select().and_then(|select| select.selection.clone())
+    {
+        return Ok(Box::new(condition));
+    }
+    Err(cursor.error())
+}
