@@ -11,9 +11,11 @@ mod config;
 mod signals;
 mod node;
 mod telemetry;
+mod output;
+mod import;
+mod load;
 mod cli;
 mod demo;
-mod import;
 
 use std::process::ExitCode;
 

@@ -188,7 +188,7 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ("planner/session/src/transaction", &["open", "savepoints"]),
     ("planner/syntax/src", &["calls", "parse", "routines", "statement", "statements"]),
     ("proto/src", &["catalog", "command", "job", "workspace"]),
-    ("server/src", &["cli", "demo", "import"]),
+    ("server/src", &["cli", "demo"]),
 ];
 
 const LINES_MAX: usize = 1000;

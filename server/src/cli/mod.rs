@@ -1,7 +1,6 @@
 //! The command line: nouns, verbs, flags. Each command ends in `Ok` or in a [`Failure`].
 
 mod cert;
-pub mod table;
 mod cluster;
 mod start;
 mod config;
@@ -13,6 +12,7 @@ use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 
 use crate::failure::Failure;
+pub use crate::output::{print_json, print_line, table};
 
 #[derive(Debug, Parser)]
 #[command(
@@ -73,6 +73,9 @@ Examples:
     /// Run a cluster of six processes with real data, in a temporary folder
     #[command(after_help = "Example: meridian demo --exit")]
     Demo(crate::demo::DemoArgs),
+    /// Load Parquet, CSV or JSON files, and infer their table
+    #[command(after_help = crate::load::EXAMPLES)]
+    Load(Box<crate::load::LoadArgs>),
     /// Copy schema and rows from PostgreSQL or TimescaleDB
     #[command(after_help = crate::import::EXAMPLES)]
     Import(crate::import::ImportArgs),
@@ -119,6 +122,7 @@ impl Cli {
             Command::Restore(args) => restore::run(&args),
             Command::Cert(args) => cert::run(args),
             Command::Demo(args) => crate::demo::run(args),
+            Command::Load(args) => crate::load::run(&args),
             Command::Import(args) => crate::import::run(args),
             Command::Config { verb } => config::run(verb),
             Command::Version(output) => version(output),
@@ -138,22 +142,6 @@ fn told(error: &clap::Error) -> Failure {
 fn version(output: OutputArgs) -> Result<(), Failure> {
     let version = crate::version::Version::current();
     if output.json { print_json(&version.to_json()) } else { print_line(&version.to_string()) }
-}
-
-/// Prints a JSON document on stdout.
-pub fn print_json(document: &serde_json::Value) -> Result<(), Failure> {
-    print_line(&format!("{document:#}"))
-}
-
-/// Prints a line on stdout. A closed pipe (`| head`) is no failure: the reader has seen enough.
-pub fn print_line(line: &str) -> Result<(), Failure> {
-    use std::io::Write;
-    match writeln!(std::io::stdout().lock(), "{line}") {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            Err(Failure::failed(format!("could not write to stdout: {error}")))
-        }
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]

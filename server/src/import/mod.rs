@@ -5,7 +5,7 @@
 
 pub mod connection;
 mod source;
-mod progress;
+pub mod progress;
 mod plan;
 mod ledger;
 mod schema;
@@ -16,8 +16,8 @@ mod aggregates;
 use clap::Args;
 use tokio_postgres::Client;
 
-use crate::cli::print_line;
 use crate::failure::Failure;
+use crate::output::print_line;
 use connection::{Server, Tried, first_row};
 use ledger::{Entry, Ledger};
 use plan::{Choice, Plan, Step};

@@ -17,8 +17,8 @@ use super::plan::Table;
 use super::progress::shown;
 use super::source::{Source, release};
 use super::sums::{evaluate, measures};
-use crate::cli::{print_line, table};
 use crate::failure::Failure;
+use crate::output::{print_line, table};
 
 /// A hash of whole rows that does not depend on their order.
 const FINGERPRINT: &str = "count(*) || ' ' || coalesce(sum(hashtextextended(ROW(r.*)::text COLLATE \"C\", 0)), 0)";

@@ -1,0 +1,141 @@
+//! Dates as people write them. PostgreSQL's parser also takes `1.2.3` and `now`, so a value must first look like one.
+
+use std::io::Write;
+
+use arrow::temporal_conversions::timestamp_us_to_datetime;
+use meridian_pgtypes::date_style::DateOrder;
+
+use super::numbers::{parse, split_digits};
+use super::options::EpochUnit;
+
+pub(super) const ORDERS: [DateOrder; 3] = [DateOrder::Mdy, DateOrder::Dmy, DateOrder::Ymd];
+const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
+/// Seconds since 1970 that count as times when nobody says so: from 1990 to 2100.
+const LIKELY_SECONDS: std::ops::Range<f64> = 631e6..4102e6;
+
+pub(super) enum DateShape<'a> {
+    /// The year comes first, or the month is a word.
+    Unambiguous,
+    /// Three numbers, and the rest of the value.
+    Numbers([&'a [u8]; 3], &'a [u8]),
+}
+
+impl<'a> DateShape<'a> {
+    pub(super) fn of(value: &'a [u8]) -> Option<Self> {
+        Self::of_numbers(value).or_else(|| names_month(value).then_some(Self::Unambiguous))
+    }
+
+    fn of_numbers(value: &'a [u8]) -> Option<Self> {
+        let (first, rest) = split_digits(value);
+        if first.len() == 8 && matches!(rest, [b'T' | b' ', ..]) {
+            return Some(Self::Unambiguous);
+        }
+        let (separator, rest) = rest.split_first().filter(|(separator, _)| b"-/.".contains(separator))?;
+        let (second, rest) = split_digits(rest);
+        let (third, rest) = split_digits(rest.strip_prefix(&[*separator])?);
+        match (first.len(), second.len(), third.len(), separator) {
+            _ if !matches!(rest, [] | [b' ' | b'T' | b',', ..]) => None,
+            (4, 1 | 2, 1 | 2, _) => Some(Self::Unambiguous),
+            (1 | 2, 1 | 2, 4, _) | (1 | 2, 1 | 2, 2, b'/') | (2, 2, 2, _) => {
+                Some(Self::Numbers([first, second, third], rest))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Appends the date with its year first. Years of two digits lie from 1970 to 2069, as in PostgreSQL.
+pub(super) fn write_reordered([a, b, c]: [&[u8]; 3], rest: &[u8], order: DateOrder, out: &mut Vec<u8>) {
+    let (year, month, day) = match order {
+        DateOrder::Mdy => (c, a, b),
+        DateOrder::Dmy => (c, b, a),
+        DateOrder::Ymd => (a, b, c),
+    };
+    let century: &[u8] = match year {
+        [b'0'..=b'6', _] => b"20",
+        [_, _] => b"19",
+        _ => b"",
+    };
+    let dash = |part: &[u8]| if part.len() == 1 { &b"-0"[..] } else { b"-" };
+    for part in [century, year, dash(month), month, dash(day), day, rest] {
+        out.extend_from_slice(part);
+    }
+}
+
+/// Whether more follows the date.
+pub(super) fn has_clock(value: &[u8]) -> bool {
+    value.contains(&b':') || number_count(value) > 3 || (value.len() > 8 && split_digits(value).0.len() == 8)
+}
+
+pub(super) fn has_zone(value: &[u8]) -> bool {
+    let mut clock = value.iter().skip_while(|byte| **byte != b':');
+    clock.any(|byte| b"+-".contains(byte) || (byte.is_ascii_alphabetic() && !b"AaPpMm".contains(byte)))
+}
+
+/// `9:30` could as well be a duration or a score.
+pub(super) fn is_time_of_day(value: &[u8]) -> bool {
+    matches!(value, [_, _, b':', _, _] | [_, _, b':', _, _, b':', ..] | [_, b':', _, _, b':', ..]) && !has_zone(value)
+}
+
+/// Whether a column's name says that its numbers are times.
+pub(super) fn is_time_name(name: &str) -> bool {
+    ["t", "ts", "dt", "created", "updated"].contains(&name)
+        || name.split('_').any(|word| ["time", "timestamp", "datetime", "date", "epoch", "unix", "ts"].contains(&word))
+        || name.ends_with("_at")
+}
+
+impl EpochUnit {
+    pub(super) fn of_range(min: f64, max: f64) -> Option<Self> {
+        let fits =
+            |unit: &Self| [min, max].iter().all(|count| LIKELY_SECONDS.contains(&(count * unit.ns() as f64 / 1e9)));
+        [Self::Seconds, Self::Milliseconds, Self::Microseconds, Self::Nanoseconds].into_iter().find(fits)
+    }
+
+    pub(super) fn description(self) -> &'static str {
+        match self {
+            Self::Seconds => "seconds since 1970",
+            Self::Milliseconds => "milliseconds since 1970",
+            Self::Microseconds => "microseconds since 1970",
+            Self::Nanoseconds => "nanoseconds since 1970, rounded to microseconds",
+            Self::SpreadsheetDays => "days of a spreadsheet, rounded to seconds",
+        }
+    }
+
+    pub(super) fn ns(self) -> i128 {
+        match self {
+            Self::Seconds => 1_000_000_000,
+            Self::Milliseconds => 1_000_000,
+            Self::Microseconds => 1000,
+            Self::Nanoseconds => 1,
+            Self::SpreadsheetDays => 86_400_000_000_000,
+        }
+    }
+
+    /// Appends the time that a number in SQL's spelling stands for.
+    pub(super) fn write_time(self, number: &[u8], out: &mut Vec<u8>) -> Option<()> {
+        let ns = match parse::<i64>(number) {
+            Some(count) => i128::from(count) * self.ns(),
+            None => {
+                let count = parse::<f64>(number).filter(|count| count.abs() < 1e19)?;
+                count.trunc() as i128 * self.ns() + (count.fract() * self.ns() as f64) as i128
+            }
+        };
+        let (us, zone) = match self {
+            Self::SpreadsheetDays => {
+                ((ns - 25_569 * self.ns() + 500_000_000).div_euclid(1_000_000_000) * 1_000_000, "")
+            }
+            _ => ((ns + 500).div_euclid(1000), "Z"),
+        };
+        write!(out, "{}{zone}", timestamp_us_to_datetime(us.try_into().ok()?)?).ok()
+    }
+}
+
+fn number_count(value: &[u8]) -> usize {
+    value.split(|byte| !byte.is_ascii_digit()).filter(|digits| !digits.is_empty()).count()
+}
+
+fn names_month(value: &[u8]) -> bool {
+    let is_month =
+        |word: &[u8]| word.len() >= 3 && MONTHS.iter().any(|of| of.as_bytes().eq_ignore_ascii_case(&word[..3]));
+    value.len() < 64 && number_count(value) >= 2 && value.split(|byte| !byte.is_ascii_alphabetic()).any(is_month)
+}

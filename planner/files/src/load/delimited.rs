@@ -1,0 +1,136 @@
+//! Splits CSV and TSV into rows. The `csv` crate accepts any input, so an unclosed quote would swallow later rows.
+
+use std::io::{self, BufRead};
+
+use memchr::{memchr, memchr2};
+
+use super::input::TextReader;
+use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, Record, malformed};
+
+const QUOTE_HINT: &str = "if quotes are ordinary characters, use --no-quotes";
+
+pub(super) struct DelimitedReader {
+    input: TextReader,
+    delimiter: u8,
+    has_quotes: bool,
+    line_count: u64,
+}
+
+impl DelimitedReader {
+    pub(super) fn open(input: TextReader, delimiter: u8, has_quotes: bool, skipped_lines: u64) -> io::Result<Self> {
+        let mut reader = Self { input, delimiter, has_quotes, line_count: 0 };
+        while reader.line_count < skipped_lines && reader.append_line(&mut Record::default())? {}
+        Ok(reader)
+    }
+
+    /// Reads the next row that is not blank. Spaces outside of quotes belong to no value.
+    pub(super) fn read(&mut self, record: &mut Record) -> io::Result<bool> {
+        loop {
+            record.clear();
+            record.line = self.line_count + 1;
+            if !self.append_line(record)? {
+                return Ok(false);
+            }
+            self.split(record)?;
+            if record.used_width() > 0 {
+                return Ok(true);
+            }
+        }
+    }
+
+    fn split(&mut self, record: &mut Record) -> io::Result<()> {
+        let (mut at, mut is_all_quoted) = (0, true);
+        while at < record.bytes.len() {
+            let bytes = &record.bytes[..];
+            let start = skip_spaces(bytes, at);
+            if self.has_quotes && bytes[start] == b'"' {
+                at = self.read_quoted(record, start + 1)?;
+            } else {
+                at = start;
+                while !self.ends_field(bytes[at]) {
+                    at += 1;
+                }
+                let end = start + bytes[start..at].trim_ascii_end().len();
+                record.cells.push((start..end, if start == end { CellKind::Null } else { CellKind::Untyped }));
+                is_all_quoted = false;
+            }
+            if record.bytes[at] != self.delimiter {
+                break;
+            }
+            if record.cells.len() > COLUMNS_MAX {
+                return Err(malformed(record.line, &format!("a row has more than {COLUMNS_MAX} fields")));
+            }
+            at += 1;
+        }
+        // A program that quotes everything has no other way to write NULL.
+        if is_all_quoted {
+            record.cells.iter_mut().filter(|(range, _)| range.is_empty()).for_each(|cell| cell.1 = CellKind::Null);
+        }
+        Ok(())
+    }
+
+    /// Removes doubled quotes in place. Returns the position of the delimiter or line end after the field.
+    fn read_quoted(&mut self, record: &mut Record, start: usize) -> io::Result<usize> {
+        let (mut at, mut end) = (start, start);
+        loop {
+            let quote = memchr(b'"', &record.bytes[at..]);
+            let length = quote.map_or(record.bytes.len() - at, |quote| quote + 1);
+            record.bytes.copy_within(at..at + length, end);
+            (at, end) = (at + length, end + length);
+            match quote {
+                Some(_) if record.bytes[at] == b'"' => at += 1,
+                Some(_) => break,
+                None if self.append_line(record)? => {}
+                None => return Err(malformed(record.line, &format!("a quote is never closed; {QUOTE_HINT}"))),
+            }
+        }
+        record.cells.push((start..end - 1, CellKind::Untyped));
+        let at = if self.delimiter == b' ' { at } else { skip_spaces(&record.bytes, at) };
+        if !self.ends_field(record.bytes[at]) {
+            let reason = format!("field {} goes on after its closing quote; {QUOTE_HINT}", record.cells.len());
+            return Err(malformed(record.line, &reason));
+        }
+        Ok(at)
+    }
+
+    #[inline]
+    fn ends_field(&self, byte: u8) -> bool {
+        byte == self.delimiter || byte == b'\n' || byte == b'\r'
+    }
+
+    /// Appends a line with its end. The last line gets one, so that no loop needs another bound.
+    fn append_line(&mut self, record: &mut Record) -> io::Result<bool> {
+        let start = record.bytes.len();
+        self.line_count += 1;
+        loop {
+            let block = self.input.fill_buf()?;
+            let end = memchr2(b'\n', b'\r', block);
+            let length = end.map_or(block.len(), |end| end + 1);
+            record.bytes.extend_from_slice(&block[..length]);
+            self.input.consume(length);
+            if record.bytes.len() > RECORD_BYTES_MAX {
+                return Err(malformed(record.line, "a row is longer than 64 MiB, or a quote is never closed"));
+            }
+            if length == 0 {
+                record.bytes.push(b'\n');
+                return Ok(record.bytes.len() > start + 1);
+            }
+            if end.is_some() {
+                break;
+            }
+        }
+        if record.bytes.ends_with(b"\r") && self.input.fill_buf()?.starts_with(b"\n") {
+            self.input.consume(1);
+            record.bytes.push(b'\n');
+        }
+        Ok(true)
+    }
+}
+
+#[inline]
+fn skip_spaces(bytes: &[u8], mut at: usize) -> usize {
+    while bytes[at] == b' ' {
+        at += 1;
+    }
+    at
+}

@@ -1,0 +1,190 @@
+//! The bytes of a file, decompressed and as UTF-8. Its first bytes decide, never its name.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use flate2::read::MultiGzDecoder;
+use meridian_planner_base::error::SqlError;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::options::{LoadOptions, bad_file};
+
+pub(super) const BLOCK_BYTES: usize = 256 << 10;
+
+pub(super) type TextReader = BufReader<Box<dyn Read + Send>>;
+
+pub struct InputFile {
+    pub name: String,
+    path: std::path::PathBuf,
+    /// Size when the file was hashed. Rows that are appended later are not read.
+    pub size_bytes: u64,
+    /// Identifies the contents.
+    pub hash: String,
+    /// Offset of the current pass over the file.
+    pub position: Arc<AtomicU64>,
+}
+
+/// Decodes strictly: a replacement character would change a value silently.
+struct Transcoder {
+    input: TextReader,
+    decoder: Decoder,
+    is_finished: bool,
+}
+
+struct RawReader {
+    file: io::Take<File>,
+    position: Arc<AtomicU64>,
+}
+
+impl InputFile {
+    /// Hashes the file. `name` stands for it in messages.
+    pub fn open(path: &std::path::Path, name: String, position: Arc<AtomicU64>) -> Result<Self, SqlError> {
+        let mut input = Self { name, path: path.to_owned(), size_bytes: 0, hash: String::new(), position };
+        let metadata = path.metadata().map_err(|error| input.unreadable(&error))?;
+        if !metadata.is_file() {
+            return Err(bad_file(format!("{} is a directory or a pipe: name regular files", input.name)));
+        }
+        input.size_bytes = metadata.len();
+        let mut hash = Xxh3::new();
+        input
+            .raw()
+            .and_then(|raw| for_blocks(raw, |block| hash.update(block)))
+            .map_err(|error| input.unreadable(&error))?;
+        Ok(Self { hash: format!("{:032x}", hash.digest128()), ..input })
+    }
+
+    pub(super) fn unreadable(&self, error: &io::Error) -> SqlError {
+        bad_file(format!("could not read {}: {error}", self.name))
+    }
+
+    pub(super) fn decompressed(&self) -> io::Result<TextReader> {
+        let mut raw = self.raw()?;
+        match raw.fill_buf()? {
+            [0x1f, 0x8b, ..] => Ok(buffered(MultiGzDecoder::new(raw))),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => zstd::Decoder::new(raw).map(buffered),
+            [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
+                Err(io::Error::other("it is a ZIP archive or a spreadsheet: extract it, or save it as CSV"))
+            }
+            [0xfd, b'7', b'z', b'X', b'Z', ..] | [b'B', b'Z', b'h', _, b'1', b'A', ..] => {
+                Err(io::Error::other("it is compressed with xz or bzip2: decompress it first"))
+            }
+            _ => Ok(raw),
+        }
+    }
+
+    /// The file for random access, if it is Parquet.
+    pub(super) fn parquet(&self) -> io::Result<Option<File>> {
+        let mut contents = self.decompressed()?;
+        if !contents.fill_buf()?.starts_with(b"PAR1\x15") {
+            return Ok(None);
+        }
+        let (file, mut magic) = (File::open(&self.path)?, [0; 4]);
+        file.read_exact_at(&mut magic, 0)?;
+        if magic == *b"PAR1" {
+            return Ok(Some(file));
+        }
+        let mut copy = tempfile::tempfile()?;
+        io::copy(&mut contents, &mut copy).map(|_| Some(copy))
+    }
+
+    pub(super) fn text(&self, encoding: &'static Encoding) -> io::Result<TextReader> {
+        let decoder = encoding.new_decoder_with_bom_removal();
+        Ok(buffered(Transcoder { input: self.decompressed()?, decoder, is_finished: false }))
+    }
+
+    pub(super) fn find_encoding(&self, options: &LoadOptions) -> io::Result<&'static Encoding> {
+        if let Some(label) = &options.encoding {
+            let unknown = || io::Error::other(format!("--encoding {label} is unknown: use a name like windows-1251"));
+            return Encoding::for_label(label.as_bytes()).ok_or_else(unknown);
+        }
+        let mut contents = self.decompressed()?;
+        let head = contents.fill_buf()?;
+        let has_zeros = |at: usize| head.iter().skip(at).step_by(2).filter(|byte| **byte == 0).count() > head.len() / 4;
+        match (Encoding::for_bom(head), has_zeros(0), has_zeros(1)) {
+            (_, true, true) => Err(io::Error::other("it is binary or UTF-32: save it as UTF-8")),
+            (Some((encoding, _)), ..) => Ok(encoding),
+            (None, true, _) => Ok(UTF_16BE),
+            (None, _, true) => Ok(UTF_16LE),
+            _ => match for_blocks(self.text(UTF_8)?, |_| ()) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    check_western(contents).map(|()| WINDOWS_1252)
+                }
+                checked => checked.map(|()| UTF_8),
+            },
+        }
+    }
+
+    fn raw(&self) -> io::Result<TextReader> {
+        self.position.store(0, Ordering::Relaxed);
+        Ok(buffered(RawReader {
+            file: File::open(&self.path)?.take(self.size_bytes),
+            position: Arc::clone(&self.position),
+        }))
+    }
+}
+
+impl Read for RawReader {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read(out)?;
+        if count == 0 && !out.is_empty() && self.file.limit() > 0 {
+            return Err(io::Error::other("it has changed since the load began"));
+        }
+        self.position.fetch_add(count as u64, Ordering::Relaxed);
+        Ok(count)
+    }
+}
+
+impl Read for Transcoder {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while !self.is_finished {
+            let block = self.input.fill_buf()?;
+            self.is_finished = block.is_empty();
+            let (result, read, written) = self.decoder.decode_to_utf8_without_replacement(block, out, self.is_finished);
+            self.input.consume(read);
+            if let DecoderResult::Malformed(..) = result {
+                let message = format!("it is not valid {}: check --encoding", self.decoder.encoding().name());
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+            }
+            if written > 0 {
+                return Ok(written);
+            }
+        }
+        Ok(0)
+    }
+}
+
+/// All bytes are valid Windows-1252. But its accents stand among ASCII letters, unlike the letters of other scripts.
+fn check_western(contents: TextReader) -> io::Result<()> {
+    let (mut line, mut run, mut previous, mut suspect) = (1u64, 0, 0, None);
+    for_blocks(contents, |block| {
+        for byte in block {
+            line += u64::from(*byte == b'\n');
+            run = if byte.is_ascii() { 0 } else { (run + 1).min(4) };
+            let is_utf8 = matches!((previous, *byte), (0xc2 | 0xc3, 0x80..=0xbf) | (0xe2, 0x80));
+            if run == 4 || is_utf8 || matches!(byte, 0x81 | 0x8d | 0x8f | 0x90 | 0x9d) {
+                suspect.get_or_insert(line);
+            }
+            previous = *byte;
+        }
+    })?;
+    suspect.map_or(Ok(()), |line| {
+        let cause = format!("it is not all UTF-8, and line {line} does not look like Windows-1252");
+        Err(io::Error::other(format!("{cause}: name its encoding with --encoding")))
+    })
+}
+
+fn buffered(reader: impl Read + Send + 'static) -> TextReader {
+    BufReader::with_capacity(BLOCK_BYTES, Box::new(reader))
+}
+
+fn for_blocks(mut reader: TextReader, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+    while !reader.fill_buf()?.is_empty() {
+        visit(reader.buffer());
+        reader.consume(reader.buffer().len());
+    }
+    Ok(())
+}

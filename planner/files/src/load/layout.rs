@@ -1,0 +1,185 @@
+//! Finds the delimiter and the header of a text file from its first rows, and reads the rows below.
+
+use std::collections::VecDeque;
+use std::io::{self, BufRead};
+
+use encoding_rs::Encoding;
+
+use super::dates::{DateShape, is_time_of_day};
+use super::delimited::DelimitedReader;
+use super::input::InputFile;
+use super::json::{JsonReader, is_json};
+use super::numbers::write_number;
+use super::options::{LoadOptions, is_missing, shown};
+use super::record::{Record, malformed};
+
+/// In rising order of preference: commas also occur within numbers and sentences.
+const DELIMITERS: [u8; 4] = *b",|;\t";
+const SAMPLE_ROWS_MAX: usize = 1000;
+const SAMPLE_BYTES_MAX: usize = 4 << 20;
+
+pub(super) struct TextLayout {
+    pub encoding: &'static Encoding,
+    /// `None` for JSON.
+    pub delimiter: Option<u8>,
+    pub skipped_lines: u64,
+    pub has_header: bool,
+    /// Empty for a column without a name.
+    names: Vec<String>,
+}
+
+impl TextLayout {
+    pub(super) fn detect(input: &InputFile, options: &LoadOptions) -> io::Result<Self> {
+        let encoding = input.find_encoding(options)?;
+        let mut layout = Self { encoding, delimiter: None, skipped_lines: 0, has_header: true, names: Vec::new() };
+        if options.delimiter.is_none() && is_json(input.text(encoding)?.fill_buf()?) {
+            return Ok(layout);
+        }
+        let mut samples = Vec::new();
+        for delimiter in options.delimiter.map_or(DELIMITERS.to_vec(), |given| vec![given]) {
+            let skipped = options.lines_before_header.unwrap_or(0);
+            let reader = DelimitedReader::open(input.text(encoding)?, delimiter, !options.has_no_quotes, skipped)?;
+            samples.push((delimiter, sample(reader)));
+        }
+        let best = samples
+            .into_iter()
+            .max_by_key(|(_, (rows, _))| Some(usual_width(rows)).filter(|of| of.1 > 1).map(|of| of.0));
+        let (delimiter, (rows, error)) = best.unwrap_or_default();
+        let Some(first) = rows.first() else { return Err(error.unwrap_or_else(|| io::Error::other("it is empty"))) };
+        if usual_width(&rows).1 == 1 && options.delimiter.is_none() && first.bytes.iter().any(|of| b",|;".contains(of))
+        {
+            return Err(io::Error::other("its rows have no common delimiter: name one with --delimiter"));
+        }
+        let (top, has_header) = find_top(&rows, options)?;
+        let name =
+            |value: &[u8]| if has_header { String::from_utf8_lossy(value).trim().to_owned() } else { String::new() };
+        layout.names = top.values().map(name).collect();
+        Ok(Self { delimiter: Some(delimiter), skipped_lines: top.line - 1, has_header, ..layout })
+    }
+
+    /// Visits the rows until `visit` returns false, and returns the names of the columns.
+    pub(super) fn for_rows(
+        &self,
+        input: &InputFile,
+        options: &LoadOptions,
+        mut visit: impl FnMut(&Record) -> bool,
+    ) -> io::Result<Vec<String>> {
+        let (text, mut record) = (input.text(self.encoding)?, Record::default());
+        let Some(delimiter) = self.delimiter else {
+            let mut reader = JsonReader::new(text);
+            while reader.read(&mut record)? && visit(&record) {}
+            return Ok(reader.names);
+        };
+        let mut reader = DelimitedReader::open(text, delimiter, !options.has_no_quotes, self.skipped_lines)?;
+        let (mut skipped, mut held) =
+            (options.rows_after_header.saturating_add(self.has_header.into()), VecDeque::new());
+        while skipped > 0 && reader.read(&mut record)? {
+            skipped -= 1;
+        }
+        while reader.read(&mut record)? {
+            if options.footer_rows > 0 {
+                held.push_back(std::mem::take(&mut record));
+                if held.len() <= options.footer_rows {
+                    continue;
+                }
+                record = held.pop_front().unwrap_or_default();
+            }
+            self.check_width(&record)?;
+            if !visit(&record) {
+                break;
+            }
+        }
+        Ok(self.names.clone())
+    }
+
+    fn check_width(&self, record: &Record) -> io::Result<()> {
+        let (found, wanted) = (record.cells.len(), self.names.len());
+        let lacks_named = || self.names.iter().skip(found).any(|name| !self.has_header || !name.is_empty());
+        if found == wanted || (record.used_width() <= wanted && !lacks_named()) {
+            return Ok(());
+        }
+        let (start, top) = (shown(record.cell(0).0), self.skipped_lines + 1);
+        let cause = format!("the row that begins with {start} has {found} fields, and line {top} has {wanted}");
+        Err(malformed(record.line, &format!("{cause}; --skip and --skip-footer leave out lines around the table")))
+    }
+}
+
+/// The first rows, and the first error. A title may have any quotes, so the sample goes on after an error.
+fn sample(mut reader: DelimitedReader) -> (Vec<Record>, Option<io::Error>) {
+    let (mut rows, mut byte_count, mut first_error) = (Vec::new(), 0, None);
+    for _ in 0..SAMPLE_ROWS_MAX {
+        let mut record = Record::default();
+        let read = reader.read(&mut record);
+        byte_count += record.bytes.len();
+        match read {
+            Ok(true) if record.line == 1 && record.bytes.starts_with(b"sep=") => {}
+            Ok(true) => rows.push(record),
+            Ok(false) => break,
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+        if byte_count > SAMPLE_BYTES_MAX {
+            break;
+        }
+    }
+    (rows, first_error)
+}
+
+/// The number of rows with the width that covers most fields, and that width.
+fn usual_width(rows: &[Record]) -> (usize, usize) {
+    let mut widths: Vec<_> = rows.iter().map(|row| row.cells.len()).collect();
+    widths.sort_unstable();
+    let counts = widths.chunk_by(|a, b| a == b).map(|equal| (equal.len(), equal[0]));
+    counts.max_by_key(|(count, width)| count * width).unwrap_or_default()
+}
+
+/// The first row of the table, and whether it has the names.
+fn find_top<'a>(rows: &'a [Record], options: &LoadOptions) -> io::Result<(&'a Record, bool)> {
+    let width = usual_width(rows).1;
+    let body: Vec<_> = rows.iter().filter(|row| row.cells.len() == width).collect();
+    let is_typed_column = |index: &usize| {
+        let values = body[body.len() / 2..].iter().map(|row| row.cell(*index).0).filter(|value| !is_missing(value));
+        values.map(|value| if is_typed(value) { 1 } else { -1 }).sum::<i32>() > 0
+    };
+    let typed: Vec<_> = (0..width).filter(is_typed_column).collect();
+    let has_data = |row: &Record| typed.iter().any(|index| is_typed(row.cell(*index).0));
+    let is_label = |value: &[u8]| !is_missing(value) && !is_typed(value) && !options.is_null(value);
+    let label_count = |row: &Record| typed.iter().filter(|index| is_label(row.cell(**index).0)).count();
+
+    let used = body.iter().map(|row| row.used_width()).max().unwrap_or(0);
+    let is_full = |row: &Record| {
+        row.values().filter(|value| !value.is_empty()).count() * 2 > used && row.cells.len() + 1 >= width
+    };
+    let is_comment = |index: usize| {
+        rows[index].bytes.starts_with(b"#")
+            && rows.get(index + 1).is_some_and(|next| !has_data(next) && !typed.is_empty())
+    };
+    let mut index = (0..rows.len()).find(|index| is_full(&rows[*index]) && !is_comment(*index)).unwrap_or(0);
+    if options.lines_before_header.is_some() {
+        index = 0;
+    } else if has_data(&rows[index]) {
+        // Sparse rows of data are no title.
+        index = rows[..index].iter().position(|row| row.cells.len() == width).unwrap_or(index);
+    }
+    let top = &rows[index];
+    let has_date = top.values().filter(|value| DateShape::of(value).is_some()).count() == 1;
+    let has_header = match options.has_header {
+        Some(given) => given,
+        None if !has_data(top) => true,
+        None if label_count(top) == 0 && (has_date || top.values().all(is_typed)) => false,
+        None => return Err(malformed(top.line, "this row may be the header or data: use --header yes or --header no")),
+    };
+    match rows[index + 1..].get(options.rows_after_header) {
+        Some(next) if options.has_header.is_none() && !has_data(next) && label_count(next) > 0 => {
+            let flags =
+                format!("use --skip {} if it has the names, --skip-after-header if it has units", next.line - 1);
+            Err(malformed(next.line, &format!("this looks like a second header: {flags}, or --header yes")))
+        }
+        _ => Ok((top, has_header)),
+    }
+}
+
+fn is_typed(value: &[u8]) -> bool {
+    b".,".iter().any(|mark| write_number(value, *mark, &mut Vec::new()).is_some())
+        || DateShape::of(value).is_some()
+        || (is_time_of_day(value) && value[0].is_ascii_digit())
+}

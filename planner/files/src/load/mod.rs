@@ -1,0 +1,26 @@
+//! Infers a table from files as people save them, and turns them into COPY data. All calls block.
+//!
+//! A file is read three times: `input` hashes it and finds its encoding, `profile` sees every value, and `rows`
+//! converts them. Whatever has two readings ends the load with the flag that decides it. Other choices become notes.
+//!
+//! Modules in order; each uses only those above it.
+
+mod options;
+mod input;
+mod record;
+mod delimited;
+mod json;
+mod numbers;
+mod dates;
+mod layout;
+mod profile;
+mod file;
+mod rows;
+mod inference;
+mod table;
+
+pub use file::LoadFile;
+pub use input::InputFile;
+pub use options::{EpochUnit, LoadOptions};
+pub use rows::{FileCopy, TargetColumn};
+pub use table::{TablePlan, quoted, table_name};

@@ -1,0 +1,100 @@
+//! Numbers as people write them: with either decimal mark, groups of thousands, and an accountant's minus.
+
+/// Digits that suffice to print any float8. A number with more is not one.
+const FLOAT_DIGITS_MAX: usize = 17;
+
+/// The narrowest type that keeps a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NumberKind {
+    Integer,
+    /// A bigint that a float8 would round.
+    WideInteger,
+    Float,
+    Numeric,
+}
+
+/// Appends the number in SQL's spelling. `None` if it is none with this decimal mark; `out` may then have grown.
+pub(super) fn write_number(value: &[u8], mark: u8, out: &mut Vec<u8>) -> Option<NumberKind> {
+    let (is_negative, unsigned) = match value {
+        [b'-', rest @ ..] | [0xe2, 0x88, 0x92, rest @ ..] | [b'(', rest @ .., b')'] | [rest @ .., b'-'] => (true, rest),
+        [b'+', rest @ ..] | rest => (false, rest),
+    };
+    let start = out.len();
+    out.extend(is_negative.then_some(b'-'));
+    if is_special(unsigned) {
+        out.extend_from_slice(unsigned);
+        return Some(NumberKind::Float);
+    }
+    let rest = write_groups(unsigned, mark, out);
+    if rest.is_empty() && !unsigned.is_empty() {
+        return Some(match parse::<i64>(&out[start..]) {
+            Some(integer) if integer.unsigned_abs() <= 1 << 53 => NumberKind::Integer,
+            Some(_) => NumberKind::WideInteger,
+            None => NumberKind::Numeric,
+        });
+    }
+    let (fraction, exponent) = rest.strip_prefix(&[mark]).map_or((&[][..], rest), split_digits);
+    out.extend((!fraction.is_empty()).then_some(b'.'));
+    out.extend_from_slice(fraction);
+    out[start..].last().filter(|last| last.is_ascii_digit())?;
+    let digit_count = significant_digits(&out[start..]);
+    let power = match exponent {
+        [] => 0,
+        [b'e' | b'E', power @ ..] => parse::<i16>(power).filter(|power| power.unsigned_abs() < 1000)?,
+        _ => return None,
+    };
+    out.extend_from_slice(exponent);
+    let is_in_range = usize::from(power.unsigned_abs()) + value.len() < 300;
+    Some(if digit_count <= FLOAT_DIGITS_MAX && is_in_range { NumberKind::Float } else { NumberKind::Numeric })
+}
+
+/// Whether digits are rather a code, such as `007` or a telephone number.
+pub(super) fn is_code(value: &[u8]) -> bool {
+    match value {
+        [b'0', b'0'..=b'9', ..] => true,
+        [b'+', rest @ ..] => rest.len() >= 7 && rest.iter().all(|byte| byte.is_ascii_digit() || *byte == b' '),
+        _ => false,
+    }
+}
+
+pub(super) fn parse<T: std::str::FromStr>(value: &[u8]) -> Option<T> {
+    std::str::from_utf8(value).ok()?.parse().ok()
+}
+
+#[inline]
+pub(super) fn split_digits(value: &[u8]) -> (&[u8], &[u8]) {
+    value.split_at(value.iter().position(|byte| !byte.is_ascii_digit()).unwrap_or(value.len()))
+}
+
+fn is_special(value: &[u8]) -> bool {
+    value.first().is_some_and(u8::is_ascii_alphabetic)
+        && ["nan", "inf", "infinity"].iter().any(|word| word.as_bytes().eq_ignore_ascii_case(value))
+}
+
+fn significant_digits(number: &[u8]) -> usize {
+    let is_nonzero = |byte: &u8| matches!(byte, b'1'..=b'9');
+    let ends = number.iter().position(is_nonzero).zip(number.iter().rposition(is_nonzero));
+    ends.map_or(0, |(first, last)| number[first..=last].iter().filter(|byte| **byte != b'.').count())
+}
+
+/// Appends the integer part, and returns what follows it.
+fn write_groups<'a>(value: &'a [u8], mark: u8, out: &mut Vec<u8>) -> &'a [u8] {
+    let (first, mut rest) = split_digits(value);
+    out.extend_from_slice(first);
+    if !matches!(first, [b'1'..=b'9', more @ ..] if more.len() < 3) {
+        return rest;
+    }
+    loop {
+        let (group, after) = split_digits(match rest {
+            [separator @ (b'.' | b',' | b' ' | b'\''), after @ ..] if *separator != mark => after,
+            // The no-break space, and its narrow form.
+            [0xc2, 0xa0, after @ ..] | [0xe2, 0x80, 0xaf, after @ ..] => after,
+            _ => return rest,
+        });
+        if group.len() != 3 {
+            return rest;
+        }
+        out.extend_from_slice(group);
+        rest = after;
+    }
+}

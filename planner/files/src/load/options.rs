@@ -1,0 +1,61 @@
+//! What a user can say in place of the inference.
+
+use meridian_pgtypes::Format;
+use meridian_pgtypes::date_style::DateOrder;
+use meridian_planner_base::error::SqlError;
+use meridian_proto::SqlType;
+use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
+
+#[derive(Clone, Debug, Default)]
+pub struct LoadOptions {
+    pub time_column: Option<String>,
+    pub is_plain: bool,
+    pub types: Vec<(String, SqlType)>,
+    /// Strings that mean NULL in every column.
+    pub nulls: Vec<String>,
+    pub delimiter: Option<u8>,
+    pub decimal_mark: Option<u8>,
+    pub date_order: Option<DateOrder>,
+    pub epoch: Option<EpochUnit>,
+    pub encoding: Option<String>,
+    pub has_header: Option<bool>,
+    /// Whether quotes are ordinary characters.
+    pub has_no_quotes: bool,
+    pub lines_before_header: Option<u64>,
+    pub rows_after_header: usize,
+    pub footer_rows: usize,
+    /// Has the zone of times that name none.
+    pub format: Format,
+}
+
+/// The unit of times that are written as numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EpochUnit {
+    Seconds,
+    Milliseconds,
+    Microseconds,
+    Nanoseconds,
+    /// Local days since 1899-12-30.
+    SpreadsheetDays,
+}
+
+impl LoadOptions {
+    pub(super) fn is_null(&self, value: &[u8]) -> bool {
+        self.nulls.iter().any(|null| null.as_bytes() == value)
+    }
+}
+
+/// Whether a value means NULL outside of text columns.
+pub(super) fn is_missing(value: &[u8]) -> bool {
+    const MARKERS: [&str; 9] = ["", "NA", "N/A", "#N/A", "NULL", "None", "\\N", "-", "?"];
+    value.len() <= 4 && MARKERS.iter().any(|marker| marker.as_bytes().eq_ignore_ascii_case(value))
+}
+
+pub(super) fn bad_file(message: impl Into<String>) -> SqlError {
+    SqlError::new(BAD_COPY_FILE_FORMAT, message)
+}
+
+/// A value in a message: short, quoted, and without control characters.
+pub(super) fn shown(value: &[u8]) -> String {
+    format!("{:?}", String::from_utf8_lossy(&value[..value.len().min(60)]))
+}

@@ -1,0 +1,216 @@
+//! What all values of a column have in common. Dates are tried with COPY's own parser.
+
+use arrow::array::{Array, AsArray};
+use arrow::compute::{max, min};
+use arrow::datatypes::TimestampMicrosecondType;
+use meridian_pgtypes::ColumnBuilder;
+use meridian_pgtypes::date_style::DateOrder;
+use meridian_proto::SqlType;
+
+use super::dates::{DateShape, ORDERS, has_clock, has_zone, is_time_of_day, write_reordered};
+use super::numbers::{NumberKind, is_code, parse, split_digits, write_number};
+use super::options::{LoadOptions, is_missing, shown};
+use super::record::CellKind;
+
+pub(super) const MARKS: [u8; 2] = *b".,";
+/// Parsed values that a column holds before they are dropped.
+const HELD_VALUES_MAX: usize = 4096;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ValueClass {
+    Boolean,
+    Number,
+    Date,
+    Time,
+    Uuid,
+    Nested,
+    Code,
+    Text,
+}
+
+#[derive(Clone)]
+pub(super) struct Example {
+    pub line: u64,
+    pub value: String,
+}
+
+/// The readings that values with several spellings allow: decimal marks, or orders of dates.
+#[derive(Default)]
+pub(super) struct Readings {
+    /// A bit for each reading that some value excludes.
+    pub excluded: u8,
+    /// The first value that depends on the reading.
+    pub first: Option<Example>,
+    /// The value that excluded the last reading.
+    pub conflict: Option<Example>,
+}
+
+#[derive(Default)]
+pub(super) struct ColumnProfile {
+    /// Each class that occurs, with its count and its first value.
+    pub classes: Vec<(ValueClass, u64, Example)>,
+    /// A marker such as `NA`.
+    pub marker: Option<String>,
+    pub marks: Readings,
+    pub orders: Readings,
+    /// A bit for each [`NumberKind`], by decimal mark.
+    pub number_kinds: [u8; 2],
+    /// Least and greatest integer part.
+    pub number_range: Option<(i64, i64)>,
+    pub time_range_us: Option<(i64, i64)>,
+    pub has_clock: bool,
+    pub lacks_zone: bool,
+    pub has_nanoseconds: bool,
+    times: Option<ColumnBuilder>,
+    clocks: Option<ColumnBuilder>,
+    scratch: Vec<u8>,
+}
+
+impl ColumnProfile {
+    pub(super) fn add(&mut self, value: &[u8], kind: CellKind, line: u64, options: &LoadOptions) {
+        if kind == CellKind::Null || value.is_empty() || options.is_null(value) {
+            return;
+        }
+        if !value[0].is_ascii_digit() && is_missing(value) {
+            self.marker.get_or_insert_with(|| shown(value));
+            return;
+        }
+        let class = self.classify(value.trim_ascii(), kind, line, options);
+        match self.classes.iter_mut().find(|(known, ..)| *known == class) {
+            Some((_, count, _)) => *count += 1,
+            None => self.classes.push((class, 1, Example { line, value: shown(value) })),
+        }
+    }
+
+    pub(super) fn finish(&mut self) {
+        if let Some(mut times) = self.times.take() {
+            self.add_times(&times.finish());
+        }
+        self.clocks = None;
+    }
+
+    pub(super) fn add_times(&mut self, times: &dyn Array) {
+        let times = times.as_primitive::<TimestampMicrosecondType>();
+        [min(times), max(times)].into_iter().flatten().for_each(|us| widen(&mut self.time_range_us, us));
+    }
+
+    pub(super) fn value_count(&self) -> u64 {
+        self.classes.iter().map(|(_, count, _)| count).sum()
+    }
+
+    pub(super) fn has(&self, class: ValueClass) -> bool {
+        self.classes.iter().any(|(known, ..)| *known == class)
+    }
+
+    fn classify(&mut self, value: &[u8], kind: CellKind, line: u64, options: &LoadOptions) -> ValueClass {
+        match kind {
+            CellKind::JsonNested => ValueClass::Nested,
+            CellKind::Untyped if self.try_number(value, line) => {
+                if is_code(value) {
+                    ValueClass::Code
+                } else {
+                    ValueClass::Number
+                }
+            }
+            CellKind::Untyped if value.eq_ignore_ascii_case(b"true") || value.eq_ignore_ascii_case(b"false") => {
+                ValueClass::Boolean
+            }
+            _ if value.len() < 5 => ValueClass::Text,
+            _ if self.try_date(value, line, options) => ValueClass::Date,
+            _ if is_time_of_day(value) && self.parses_as_time(value, options) => ValueClass::Time,
+            _ if is_uuid(value) => ValueClass::Uuid,
+            _ => ValueClass::Text,
+        }
+    }
+
+    fn try_number(&mut self, value: &[u8], line: u64) -> bool {
+        let unsigned = value.strip_prefix(b"-").unwrap_or(value);
+        let (digits, rest) = split_digits(unsigned);
+        let is_short = !digits.is_empty() && value.len() <= 15;
+        let kinds = match rest {
+            [] if is_short => [Some(NumberKind::Integer); 2],
+            [b'.', fraction @ ..] if is_short && fraction.len() != 3 && split_digits(fraction).1.is_empty() => {
+                [Some(NumberKind::Float), None]
+            }
+            _ => MARKS.map(|mark| {
+                self.scratch.clear();
+                write_number(value, mark, &mut self.scratch)
+            }),
+        };
+        if kinds == [None; 2] {
+            return false;
+        }
+        if rest.iter().any(|byte| MARKS.contains(byte)) {
+            self.marks.add(kinds.map(|kind| kind.is_some()), value, line);
+        }
+        for (seen, kind) in self.number_kinds.iter_mut().zip(kinds) {
+            *seen |= kind.map_or(0, |kind| 1 << kind as u8);
+        }
+        let whole = match is_short && !rest.iter().any(u8::is_ascii_alphabetic) && unsigned.len() == value.len() {
+            true => digits.iter().fold(0, |whole, digit| whole * 10 + i64::from(digit - b'0')),
+            false => parse::<f64>(value).or_else(|| parse(digits)).unwrap_or(0.0) as i64,
+        };
+        widen(&mut self.number_range, whole);
+        true
+    }
+
+    fn try_date(&mut self, value: &[u8], line: u64, options: &LoadOptions) -> bool {
+        let Some(shape) = DateShape::of(value) else { return false };
+        let times = self.times.get_or_insert_with(|| ColumnBuilder::new(&SqlType::Timestamptz, 0));
+        let is_date = match shape {
+            DateShape::Unambiguous => times.push_text(value, &options.format).is_ok(),
+            DateShape::Numbers(parts, rest) => {
+                let fits = ORDERS.map(|order| {
+                    self.scratch.clear();
+                    write_reordered(parts, rest, order, &mut self.scratch);
+                    (order != DateOrder::Ymd || (parts[0].len(), parts[2].len()) == (2, 2))
+                        && times.push_text(&self.scratch, &options.format).is_ok()
+                });
+                if fits.contains(&true) {
+                    self.orders.add(fits, value, line);
+                }
+                fits.contains(&true)
+            }
+        };
+        if times.len() >= HELD_VALUES_MAX {
+            self.finish();
+        }
+        if is_date {
+            self.has_clock = self.has_clock || has_clock(value);
+            self.lacks_zone = self.lacks_zone || !has_zone(value);
+            self.has_nanoseconds |=
+                value.split(|byte| *byte == b'.').skip(1).any(|part| split_digits(part).0.len() > 6);
+        }
+        is_date
+    }
+
+    fn parses_as_time(&mut self, value: &[u8], options: &LoadOptions) -> bool {
+        self.clocks.take_if(|clocks| clocks.len() >= HELD_VALUES_MAX);
+        self.clocks
+            .get_or_insert_with(|| ColumnBuilder::new(&SqlType::Time, 0))
+            .push_text(value, &options.format)
+            .is_ok()
+    }
+}
+
+impl Readings {
+    fn add<const COUNT: usize>(&mut self, fits: [bool; COUNT], value: &[u8], line: u64) {
+        let example = || Example { line, value: shown(value) };
+        self.first.get_or_insert_with(example);
+        self.excluded |= (0..COUNT).fold(0, |bits, index| bits | (u8::from(!fits[index]) << index));
+        if self.excluded.count_ones() as usize == COUNT {
+            self.conflict.get_or_insert_with(example);
+        }
+    }
+}
+
+pub(super) fn widen(range: &mut Option<(i64, i64)>, value: i64) {
+    *range = Some(range.map_or((value, value), |(min, max)| (min.min(value), max.max(value))));
+}
+
+fn is_uuid(value: &[u8]) -> bool {
+    let fits = |(at, byte): (usize, &u8)| {
+        if matches!(at, 8 | 13 | 18 | 23) { *byte == b'-' } else { byte.is_ascii_hexdigit() }
+    };
+    value.len() == 36 && value.iter().enumerate().all(fits)
+}

@@ -1,0 +1,54 @@
+//! One row of a text file, before its values have types.
+
+use std::io;
+use std::ops::Range;
+
+/// Size of a row beyond which an unclosed quote or bracket is likelier than a long value.
+pub(super) const RECORD_BYTES_MAX: usize = 64 << 20;
+/// PostgreSQL's limit for a table.
+pub(super) const COLUMNS_MAX: usize = 1600;
+
+#[derive(Clone, Default)]
+pub(super) struct Record {
+    /// The line where the row begins.
+    pub line: u64,
+    pub bytes: Vec<u8>,
+    pub cells: Vec<(Range<usize>, CellKind)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CellKind {
+    Null,
+    /// A field of CSV, or a number or boolean of JSON.
+    Untyped,
+    JsonString,
+    JsonNested,
+}
+
+impl Record {
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.cells.clear();
+    }
+
+    #[inline]
+    pub(super) fn cell(&self, index: usize) -> (&[u8], CellKind) {
+        match self.cells.get(index) {
+            Some((range, kind)) => (&self.bytes[range.start..range.end], *kind),
+            None => (&[], CellKind::Null),
+        }
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &[u8]> {
+        (0..self.cells.len()).map(|index| self.cell(index).0)
+    }
+
+    /// Number of fields without the empty ones at the end.
+    pub(super) fn used_width(&self) -> usize {
+        self.cells.iter().rposition(|(range, _)| !range.is_empty()).map_or(0, |last| last + 1)
+    }
+}
+
+pub(super) fn malformed(line: u64, reason: &str) -> io::Error {
+    io::Error::other(format!("line {line}: {reason}"))
+}

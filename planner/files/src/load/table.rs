@@ -1,0 +1,211 @@
+//! The plan of a load: one table for all files, and the COPY of each.
+
+use std::collections::BTreeSet;
+use std::slice::from_ref;
+
+use meridian_planner_base::error::SqlError;
+use meridian_proto::SqlType;
+use meridian_proto::modifier::cut_name;
+use meridian_proto::time::US_PER_DAY;
+
+use super::file::{FileColumn, LoadFile, is_instant, sql_name};
+use super::inference::{ColumnInference, Evidence};
+use super::numbers::NumberKind;
+use super::options::{LoadOptions, bad_file};
+use super::profile::widen;
+use super::rows::{FileCopy, TargetColumn};
+
+/// The default first. Decades of daily values would otherwise make thousands of tiny chunks.
+const CHUNK_DAYS: [i64; 5] = [7, 30, 365, 3650, 36_500];
+
+pub struct TablePlan {
+    pub columns: Vec<TargetColumn>,
+    /// The time column of a new hypertable, and its chunk interval in days.
+    pub partitioning: Option<(String, i64)>,
+    pub copies: Vec<FileCopy>,
+    /// The choices that the user should know.
+    pub notes: BTreeSet<String>,
+}
+
+impl TablePlan {
+    /// `existing` has the columns of the table, if there is one.
+    pub fn try_new(
+        files: Vec<LoadFile>,
+        existing: Option<Vec<TargetColumn>>,
+        options: &LoadOptions,
+    ) -> Result<Self, SqlError> {
+        let is_known = |name: &String| files.iter().flat_map(|file| &file.columns).any(|column| column.is_named(name));
+        let mut named = options.types.iter().map(|(name, _)| name).chain(&options.time_column);
+        if let Some(name) = named.find(|name| existing.is_none() && !is_known(name)) {
+            return Err(bad_file(format!("no file has a column \"{name}\"")));
+        }
+        let (mut notes, overall, is_new) = (BTreeSet::new(), Evidence::of(&files), existing.is_none());
+        let columns = existing.map_or_else(|| infer_columns(&files, overall, options, &mut notes), Ok)?;
+        let mut copies = Vec::new();
+        for file in files {
+            let (evidence, mut conversions) = ([Evidence::of(from_ref(&file)), overall], Vec::new());
+            for column in &file.columns {
+                let target = find_target(&file, column, &columns, is_new)?.clone();
+                let mut inference = ColumnInference { file: &file, column, evidence, options, notes: &mut notes };
+                conversions.push(inference.conversion(target)?);
+            }
+            copies.push(FileCopy { file, conversions });
+        }
+        let mut plan = Self { columns, partitioning: None, copies, notes };
+        if is_new && !options.is_plain {
+            plan.partition(options)?;
+        }
+        Ok(plan)
+    }
+
+    /// `table` is quoted already.
+    #[must_use]
+    pub fn create_table(&self, table: &str) -> String {
+        let definition = |column: &TargetColumn| {
+            format!(
+                "    {} {}{}",
+                quoted(&column.name),
+                column.sql_type,
+                if column.is_not_null { " NOT NULL" } else { "" }
+            )
+        };
+        let columns: Vec<_> = self.columns.iter().map(definition).collect();
+        let options = self.partitioning.as_ref().map(|(name, days)| {
+            let name = name.replace('\'', "''");
+            format!(" WITH (tsdb.hypertable, tsdb.partition_column = '{name}', tsdb.chunk_interval = '{days} days')")
+        });
+        format!("CREATE TABLE {table} (\n{}\n){};", columns.join(",\n"), options.unwrap_or_default())
+    }
+
+    fn partition(&mut self, options: &LoadOptions) -> Result<(), SqlError> {
+        let sources = |name: &str| -> Vec<_> { self.copies.iter().map(|copy| copy.source(name)).collect() };
+        let fits = |column: &&TargetColumn| match &options.time_column {
+            Some(chosen) => sources(&column.name).iter().flatten().any(|source| source.is_named(chosen)),
+            None => sources(&column.name).iter().all(|source| source.is_some_and(|source| !source.has_nulls)),
+        };
+        let candidates = self.columns.iter().filter(|column| is_instant(&column.sql_type)).filter(fits);
+        let Some(name) = candidates.min_by_key(|column| column.sql_type == SqlType::Date).map(|of| of.name.clone())
+        else {
+            self.notes.insert("no column has a time in every row, so this is a plain table (--time)".to_owned());
+            let not_times = |name| bad_file(format!("column {name} has no times: --type {name}=timestamptz shows why"));
+            return options.time_column.as_ref().map(not_times).map_or(Ok(()), Err);
+        };
+        let conversions = self.copies.iter_mut().flat_map(|copy| &mut copy.conversions);
+        let columns = conversions.map(|conversion| &mut conversion.target).chain(&mut self.columns);
+        columns.filter(|column| column.name == name).for_each(|column| column.is_not_null = true);
+        let days = self.chunk_days(&name);
+        self.partitioning = Some((name, days));
+        Ok(())
+    }
+
+    fn chunk_days(&self, name: &str) -> i64 {
+        let mut days = None;
+        let pairs = self.copies.iter().flat_map(|copy| copy.file.columns.iter().zip(&copy.conversions));
+        for (FileColumn { profile, .. }, conversion) in pairs.filter(|(column, _)| column.name == name) {
+            let of_number = |number: i64| match conversion.epoch {
+                Some(unit) => (i128::from(number) * unit.ns() / 1000 / i128::from(US_PER_DAY)) as i64,
+                None => (number / 10_000 - 1970) * 365,
+            };
+            let times = profile.time_range_us.into_iter().flat_map(<[i64; 2]>::from).map(|us| us / US_PER_DAY);
+            let numbers = profile.number_range.into_iter().flat_map(<[i64; 2]>::from).map(of_number);
+            times.chain(numbers).for_each(|day| widen(&mut days, day));
+        }
+        let row_count: u64 = self.copies.iter().map(|copy| copy.file.row_count).sum();
+        let (span, chunks_max) =
+            (days.map_or(0, |(min, max)| max.saturating_sub(min)), (row_count / 50_000).clamp(60, 500));
+        CHUNK_DAYS.into_iter().find(|days| span / days <= chunks_max as i64).unwrap_or(CHUNK_DAYS[2])
+    }
+}
+
+impl FileCopy {
+    /// `table` is quoted already.
+    #[must_use]
+    pub fn statement(&self, table: &str) -> String {
+        let columns: Vec<_> = self.columns().map(|column| quoted(&column.name)).collect();
+        match self.file.layout {
+            Some(_) => format!("COPY {table} ({}) FROM STDIN", columns.join(", ")),
+            None => format!("COPY {table} FROM STDIN (FORMAT parquet)"),
+        }
+    }
+
+    fn source(&self, name: &str) -> Option<&FileColumn> {
+        self.file.columns.iter().find(|column| column.name == name)
+    }
+}
+
+#[must_use]
+pub fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// The table for a file: `Trips 2024.csv.gz` gives `trips_2024`.
+#[must_use]
+pub fn table_name(file_name: &str) -> String {
+    let lower = file_name.to_lowercase();
+    let plain = lower.strip_suffix(".gz").or(lower.strip_suffix(".zst")).unwrap_or(&lower);
+    cut_name(&sql_name(plain.rsplit_once('.').map_or(plain, |(stem, _)| stem))).to_owned()
+}
+
+fn infer_columns(
+    files: &[LoadFile],
+    overall: Evidence,
+    options: &LoadOptions,
+    notes: &mut BTreeSet<String>,
+) -> Result<Vec<TargetColumn>, SqlError> {
+    let (mut columns, mut wide): (Vec<(&str, Option<SqlType>)>, _) = (Vec::new(), BTreeSet::new());
+    for file in files {
+        let evidence = [Evidence::of(from_ref(file)), overall];
+        for column in &file.columns {
+            let own = ColumnInference { file, column, evidence, options, notes }.sql_type()?;
+            let has_wide = column.profile.number_kinds.iter().any(|of| of & (1 << NumberKind::WideInteger as u8) != 0);
+            wide.extend((has_wide || column.declared == Some(SqlType::Int8)).then_some(&column.name));
+            let Some((name, known)) = columns.iter_mut().find(|(name, _)| *name == column.name) else {
+                columns.push((&column.name, own));
+                continue;
+            };
+            *known = [known.take(), own].into_iter().flatten().reduce(|a, b| {
+                common_type(&a, &b, wide.contains(&column.name)).unwrap_or_else(|| {
+                    notes.insert(format!("{name}: text, since the files have both {a} and {b} (--type)"));
+                    SqlType::Text
+                })
+            });
+        }
+    }
+    let target = |(name, known): (&str, Option<SqlType>)| TargetColumn {
+        name: name.to_owned(),
+        sql_type: known.unwrap_or(SqlType::Text),
+        is_not_null: false,
+    };
+    Ok(columns.into_iter().map(target).collect())
+}
+
+fn common_type(a: &SqlType, b: &SqlType, has_wide_integers: bool) -> Option<SqlType> {
+    let rank = |of: &SqlType| match of {
+        SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => Some(0),
+        SqlType::Float4 | SqlType::Float8 if !has_wide_integers => Some(1),
+        SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(_) => Some(2),
+        _ => None,
+    };
+    match (a, b) {
+        _ if a == b => Some(a.clone()),
+        _ if is_instant(a) && is_instant(b) => Some(SqlType::Timestamptz),
+        _ => [SqlType::Int8, SqlType::Float8, SqlType::Numeric(None)].into_iter().nth(rank(a)?.max(rank(b)?)),
+    }
+}
+
+/// Columns match by name, and by position in a file without a header.
+fn find_target<'a>(
+    file: &LoadFile,
+    column: &FileColumn,
+    targets: &'a [TargetColumn],
+    is_new: bool,
+) -> Result<&'a TargetColumn, SqlError> {
+    let is_unique = || file.columns.iter().filter(|other| other.label == column.label).count() == 1;
+    let lacks_header = file.layout.as_ref().is_some_and(|layout| !layout.has_header);
+    let found = targets.iter().find(|target| !is_new && target.name == column.label && is_unique());
+    found
+        .or_else(|| targets.iter().find(|target| target.name == column.name))
+        .or_else(|| targets.iter().find(|target| sql_name(&target.name) == column.name))
+        .or_else(|| targets.get(column.position).filter(|_| lacks_header))
+        .ok_or_else(|| bad_file(format!("{} has a column \"{}\", which the table lacks", file.input.name, column.name)))
+}

@@ -1,0 +1,137 @@
+//! The flags of `meridian load`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
+use meridian_pgtypes::date_style::DateOrder;
+use meridian_pgtypes::{Format, TimeZone};
+use meridian_planner_files::load::{EpochUnit, LoadOptions};
+use meridian_proto::SqlType;
+
+const MARKS: [(&str, u8); 2] = [("point", b'.'), ("comma", b',')];
+const ORDERS: [(&str, DateOrder); 3] = [("dmy", DateOrder::Dmy), ("mdy", DateOrder::Mdy), ("ymd", DateOrder::Ymd)];
+const UNITS: [(&str, EpochUnit); 5] = [
+    ("s", EpochUnit::Seconds),
+    ("ms", EpochUnit::Milliseconds),
+    ("us", EpochUnit::Microseconds),
+    ("ns", EpochUnit::Nanoseconds),
+    ("spreadsheet", EpochUnit::SpreadsheetDays),
+];
+
+#[derive(Debug, Args)]
+pub struct LoadArgs {
+    /// Parquet, CSV, TSV, JSON lines or JSON arrays; plain, or with gzip or zstd
+    #[arg(value_name = "FILE", required = true)]
+    pub(super) files: Vec<PathBuf>,
+    /// An access node
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "MERIDIAN_TO",
+        hide_env_values = true,
+        default_value = "postgresql://meridian@127.0.0.1:5433/meridian"
+    )]
+    pub(super) to: String,
+    /// The table for all files, as SQL names it [default: one for each file, by its name]
+    #[arg(long, value_name = "NAME")]
+    pub(super) table: Option<String>,
+    /// Print the CREATE TABLE, without connecting
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Also load files that the table has got before
+    #[arg(long)]
+    pub(super) again: bool,
+    /// The time column of a new hypertable [default: the first with a time in every row]
+    #[arg(long, value_name = "COLUMN")]
+    time: Option<String>,
+    /// Create a plain table
+    #[arg(long, conflicts_with = "time")]
+    plain: bool,
+    /// The type of a new column; may be repeated
+    #[arg(long = "type", value_name = "COLUMN=TYPE", value_parser = parse_type)]
+    types: Vec<(String, SqlType)>,
+    /// A value that means NULL in every column; may be repeated
+    #[arg(long = "null", value_name = "TEXT", allow_hyphen_values = true)]
+    nulls: Vec<String>,
+    /// One character, or `tab`
+    #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
+    delimiter: Option<u8>,
+    /// The decimal mark
+    #[arg(long, value_name = "MARK", value_parser = one_of(&MARKS))]
+    decimal: Option<u8>,
+    /// The order of dates like 01/02/2024
+    #[arg(long, value_name = "ORDER", ignore_case = true, value_parser = one_of(&ORDERS))]
+    datestyle: Option<DateOrder>,
+    /// The unit of times that are numbers
+    #[arg(long, value_name = "UNIT", value_parser = one_of(&UNITS))]
+    epoch: Option<EpochUnit>,
+    /// The zone of times that name none
+    #[arg(long, value_name = "ZONE", default_value = "UTC", value_parser = parse_zone)]
+    timezone: TimeZone,
+    /// An encoding other than UTF-8, UTF-16 and Windows-1252, such as shift_jis
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
+    /// Whether the first row names the columns: yes or no
+    #[arg(long, value_name = "ANSWER", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    header: Option<bool>,
+    /// Read quotes as ordinary characters
+    #[arg(long)]
+    no_quotes: bool,
+    /// Lines above the header
+    #[arg(long, value_name = "COUNT")]
+    skip: Option<u64>,
+    /// Rows between the header and the data, such as units
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    skip_after_header: u16,
+    /// Rows below the data, such as totals
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    skip_footer: u16,
+}
+
+impl LoadArgs {
+    pub(super) fn options(&self) -> LoadOptions {
+        LoadOptions {
+            time_column: self.time.clone(),
+            is_plain: self.plain,
+            types: self.types.clone(),
+            nulls: self.nulls.clone(),
+            delimiter: self.delimiter,
+            decimal_mark: self.decimal,
+            date_order: self.datestyle,
+            epoch: self.epoch,
+            encoding: self.encoding.clone(),
+            has_header: self.header,
+            has_no_quotes: self.no_quotes,
+            lines_before_header: self.skip,
+            rows_after_header: self.skip_after_header.into(),
+            footer_rows: self.skip_footer.into(),
+            format: Format { time_zone: self.timezone.clone(), ..Format::default() },
+        }
+    }
+}
+
+fn one_of<T: Copy + Send + Sync + 'static>(choices: &'static [(&'static str, T)]) -> impl TypedValueParser<Value = T> {
+    PossibleValuesParser::new(choices.iter().map(|(name, _)| *name)).try_map(move |given| {
+        choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(&given)).map(|(_, value)| *value).ok_or("unknown")
+    })
+}
+
+fn parse_type(text: &str) -> Result<(String, SqlType), &'static str> {
+    let (column, name) = text.rsplit_once('=').ok_or("expected COLUMN=TYPE")?;
+    Ok((column.to_owned(), SqlType::parse(name).ok_or("this is no built-in type")?))
+}
+
+fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
+        _ => Err("expected one ASCII character other than a quote"),
+    }
+}
+
+/// A bare offset would have POSIX's sign, which is the opposite of the one in the files.
+fn parse_zone(text: &str) -> Result<TimeZone, &'static str> {
+    let is_name = text.contains('/') || !text.contains(['+', '-']);
+    TimeZone::parse(text).filter(|_| is_name).ok_or("expected a name such as Europe/Berlin")
+}

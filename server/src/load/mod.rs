@@ -1,0 +1,159 @@
+//! `meridian load`: infers a table from files, creates it, and sends each file by COPY.
+//!
+//! Modules in order; each uses only those before it.
+
+mod arguments;
+mod target;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use meridian_planner::SqlError;
+use meridian_planner_files::load::{InputFile, LoadFile, LoadOptions, TablePlan, TargetColumn, quoted, table_name};
+use tokio::sync::oneshot;
+use tokio_postgres::Client;
+
+use crate::failure::Failure;
+use crate::import::connection::{Server, Tried, literal};
+use crate::import::progress;
+use crate::output::print_line;
+pub use arguments::LoadArgs;
+use target::TargetTable;
+
+pub const EXAMPLES: &str = "\
+Each file loads whole or not at all. The same command resumes, and skips the files that are loaded.
+
+Examples:
+  meridian load readings.csv --dry-run
+  meridian load trips/*.parquet --table trips";
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(300);
+
+pub fn run(args: &LoadArgs) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Runtime::new();
+    runtime.map_err(|error| Failure::failed(format!("could not start: {error}")))?.block_on(load(args))
+}
+
+async fn load(args: &LoadArgs) -> Result<(), Failure> {
+    let options = args.options();
+    let client = if args.dry_run { None } else { Some(connect(&args.to, &options).await?) };
+    let group_size = if args.table.is_some() { args.files.len() } else { 1 };
+    for paths in args.files.chunks(group_size) {
+        let by_file = || quoted(&table_name(&paths[0].file_name().unwrap_or_default().to_string_lossy()));
+        let table = args.table.clone().unwrap_or_else(by_file);
+        let open = |path: &PathBuf| InputFile::open(path, path.display().to_string(), Arc::new(AtomicU64::new(0)));
+        let inputs = paths.iter().map(open).collect::<Result<_, _>>().map_err(failed)?;
+        match &client {
+            Some(client) => load_table(client, &table, inputs, args.again, &options).await?,
+            None => drop(plan(&table, inputs, None, &options).await?),
+        }
+    }
+    Ok(())
+}
+
+async fn connect(url: &str, options: &LoadOptions) -> Result<Client, Failure> {
+    let server = Server::parse("--to", url)?.named("meridian load");
+    let client = server.connect().await.tried("connect (is `meridian start` running? --to names another node)")?;
+    let zone = literal(options.format.time_zone.name());
+    let settings = format!("RESET search_path; RESET row_security; SET datestyle = 'ISO, MDY'; SET timezone = {zone}");
+    client.batch_execute(&settings).await.tried("set the time zone")?;
+    Ok(client)
+}
+
+async fn load_table(
+    client: &Client,
+    table: &str,
+    inputs: Vec<InputFile>,
+    repeats: bool,
+    options: &LoadOptions,
+) -> Result<(), Failure> {
+    let mut target = TargetTable::open(client, table).await?;
+    if target.ledger.is_none() {
+        comment("the role lacks CREATE or SELECT, so a second run will load these files again")?;
+    }
+    let mut seen = target.loaded_hashes.clone();
+    let (due, loaded): (Vec<_>, Vec<_>) =
+        inputs.into_iter().partition(|input| seen.insert(input.hash.clone()) || repeats);
+    for input in loaded {
+        comment(&format!("{}: skipped, since {table} has a file with the same contents (--again)", input.name))?;
+    }
+    let plan = plan(table, due, target.columns.clone(), options).await?;
+    let mut create = target.columns.is_none().then(|| plan.create_table(table));
+    for copy in &plan.copies {
+        let (input, create) = (&copy.file.input, create.take().unwrap_or_default());
+        let row_count = with_progress("loading", gauge(input), target.load(&create, copy, options)).await?;
+        target.loaded_hashes.insert(input.hash.clone());
+        comment(&format!("{}: {row_count} rows loaded into {table}", input.name))?;
+    }
+    Ok(())
+}
+
+/// Reads the files, and prints what was chosen.
+async fn plan(
+    table: &str,
+    inputs: Vec<InputFile>,
+    existing: Option<Vec<TargetColumn>>,
+    options: &LoadOptions,
+) -> Result<TablePlan, Failure> {
+    let mut files = Vec::new();
+    for input in inputs {
+        let gauge = gauge(&input);
+        let read = async { LoadFile::read(input, options, Arc::new(|_| Ok(()))) };
+        let file = with_progress("reading", gauge, read).await.map_err(failed)?;
+        comment(&format!("{}: {}, {} rows", file.input.name, file.description(), file.row_count))?;
+        files.push(file);
+    }
+    let is_new = existing.is_none();
+    let plan = TablePlan::try_new(files, existing, options).map_err(failed)?;
+    plan.notes.iter().try_for_each(|note| comment(note))?;
+    if is_new {
+        print_line(&plan.create_table(table))?;
+    } else if !options.types.is_empty() || options.time_column.is_some() || options.is_plain {
+        comment(&format!("{table} exists, and keeps its types and its time column"))?;
+    }
+    Ok(plan)
+}
+
+fn gauge(input: &InputFile) -> (Arc<AtomicU64>, u64) {
+    (Arc::clone(&input.position), input.size_bytes)
+}
+
+/// The work blocks its thread, so another task reports it. Short work prints nothing.
+async fn with_progress<T>(
+    verb: &'static str,
+    (position, size): (Arc<AtomicU64>, u64),
+    work: impl Future<Output = T>,
+) -> T {
+    let (done, mut ended) = oneshot::channel::<()>();
+    let runtime = tokio::runtime::Handle::current();
+    let reporter = tokio::task::spawn_blocking(move || {
+        runtime.block_on(async {
+            let mut is_running = async || tokio::time::timeout(PROGRESS_INTERVAL, &mut ended).await.is_err();
+            if is_running().await {
+                progress::shown(verb, size, "bytes", async |bar| {
+                    while is_running().await {
+                        bar.set_position(position.load(Ordering::Relaxed));
+                    }
+                    bar.set_position(position.load(Ordering::Relaxed));
+                })
+                .await;
+            }
+        });
+    });
+    let result = work.await;
+    drop(done);
+    // The bar must be gone before the next line is printed.
+    let _ = reporter.await;
+    result
+}
+
+/// The output is a SQL script, whatever the names of files and columns contain.
+fn comment(text: &str) -> Result<(), Failure> {
+    print_line(&format!("-- {}", text.replace(char::is_control, " ")))
+}
+
+fn failed(error: SqlError) -> Failure {
+    Failure::failed(error.context.into_iter().chain([error.message]).collect::<Vec<_>>().join(": "))
+}

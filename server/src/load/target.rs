@@ -1,0 +1,112 @@
+//! The table of a load. Each file is one transaction, which also notes the file's hash.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use futures::SinkExt;
+use meridian_planner_files::load::{FileCopy, LoadOptions, TargetColumn};
+use meridian_proto::SqlType;
+use tokio::runtime::Handle;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use crate::failure::Failure;
+use crate::import::connection::{Tried, literal, reason};
+
+/// Names the table of the hashes. Each role has its own, since one could make another's load skip a file.
+const LEDGER: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
+const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), format_type(atttypid, NULL), attnotnull
+    FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+
+pub(super) struct TargetTable<'a> {
+    client: &'a Client,
+    name: &'a str,
+    /// `None` if the role may not create it.
+    pub ledger: Option<String>,
+    /// `None` for a table that does not exist yet.
+    pub columns: Option<Vec<TargetColumn>>,
+    pub loaded_hashes: HashSet<String>,
+}
+
+impl<'a> TargetTable<'a> {
+    pub(super) async fn open(client: &'a Client, name: &'a str) -> Result<Self, Failure> {
+        let rows = client.query(COLUMNS, &[&name]).await.tried(&format!("look up the table {name}"))?;
+        let columns = rows.iter().map(|row| TargetColumn {
+            name: row.get(0),
+            sql_type: SqlType::parse(row.get(1)).or_else(|| SqlType::parse(row.get(2))).unwrap_or(SqlType::Text),
+            is_not_null: row.get(3),
+        });
+        let columns = (!rows.is_empty()).then(|| columns.collect());
+        let mut table = Self { client, name, ledger: None, columns, loaded_hashes: HashSet::new() };
+        match table.open_ledger().await {
+            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(table),
+            opened => opened.tried("read the list of loaded files").map(|()| table),
+        }
+    }
+
+    /// Runs `create` and the COPY in one transaction. Returns the number of rows.
+    pub(super) async fn load(&self, create: &str, copy: &FileCopy, options: &LoadOptions) -> Result<u64, Failure> {
+        let (input, table) = (&copy.file.input, literal(self.name));
+        self.client
+            .batch_execute(&format!("BEGIN; {create}"))
+            .await
+            .tried(&format!("create the table {}", self.name))?;
+        // The key stops a second load of the same file that runs at the same time.
+        if let Some(ledger) = self.ledger.as_ref().filter(|_| !self.loaded_hashes.contains(&input.hash)) {
+            let (hash, file) = (&input.hash, literal(&input.name));
+            let insert =
+                format!("INSERT INTO {ledger} VALUES ({table}::regclass::oid::bigint, '{hash}', {file}, now())");
+            self.client.batch_execute(&insert).await.tried(&format!("note {} as loaded", input.name))?;
+        }
+        let row_count = self.send(copy, options).await?.map_err(|error| {
+            let is_of_value =
+                error.code().is_some_and(|of| of.code().starts_with("22") || *of == SqlState::NOT_NULL_VIOLATION);
+            let located = is_of_value.then(|| copy.check_values(options).err()).flatten().map(|error| error.message);
+            let detail = error.as_db_error().and_then(|error| error.detail()).unwrap_or_default();
+            Failure::failed(
+                located.unwrap_or_else(|| format!("could not load {}: {} {detail}", input.name, reason(&error))),
+            )
+        })?;
+        self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {}", input.name))?;
+        Ok(row_count)
+    }
+
+    /// The outer error is the file's, and the inner one the server's.
+    async fn send(
+        &self,
+        copy: &FileCopy,
+        options: &LoadOptions,
+    ) -> Result<Result<u64, tokio_postgres::Error>, Failure> {
+        let sink = self.client.copy_in::<_, Bytes>(&copy.statement(self.name)).await;
+        let mut sink = Box::pin(sink.tried(&format!("load {}", copy.file.input.name))?);
+        let mut sent = Ok(());
+        let written = tokio::task::block_in_place(|| {
+            copy.write(options, |block| {
+                sent = Handle::current().block_on(sink.send(block));
+                sent.is_ok()
+            })
+        });
+        written.map_err(|error| Failure::failed(error.message))?;
+        Ok(match sent {
+            Ok(()) => sink.as_mut().finish().await,
+            Err(error) => Err(error),
+        })
+    }
+
+    async fn open_ledger(&mut self) -> Result<(), tokio_postgres::Error> {
+        let ledger: String = self.client.query_one(LEDGER, &[]).await?.get(0);
+        let columns = "table_oid bigint, hash text, file text, loaded_at timestamptz, PRIMARY KEY (table_oid, hash)";
+        self.client.batch_execute(&format!("CREATE TABLE IF NOT EXISTS {ledger} ({columns})")).await?;
+        if self.columns.is_some() {
+            let own = format!("{ledger} WHERE table_oid = {}::regclass::oid::bigint", literal(self.name));
+            // An emptied table has none of its files any more.
+            self.client
+                .batch_execute(&format!("DELETE FROM {own} AND NOT EXISTS (SELECT 1 FROM {})", self.name))
+                .await?;
+            let hashes = self.client.query(&format!("SELECT hash FROM {own}"), &[]).await?;
+            self.loaded_hashes = hashes.iter().map(|row| row.get(0)).collect();
+        }
+        self.ledger = Some(ledger);
+        Ok(())
+    }
+}

@@ -1,0 +1,21 @@
+//! What commands print on stdout.
+
+pub mod table;
+
+use crate::failure::Failure;
+
+/// Prints a JSON document on stdout.
+pub fn print_json(document: &serde_json::Value) -> Result<(), Failure> {
+    print_line(&format!("{document:#}"))
+}
+
+/// Prints a line on stdout. A closed pipe (`| head`) is no failure: the reader has seen enough.
+pub fn print_line(line: &str) -> Result<(), Failure> {
+    use std::io::Write;
+    match writeln!(std::io::stdout().lock(), "{line}") {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+            Err(Failure::failed(format!("could not write to stdout: {error}")))
+        }
+        _ => Ok(()),
+    }
+}
