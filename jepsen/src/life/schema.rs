@@ -26,6 +26,7 @@ pub fn periods() -> Vec<String> {
     let others = [
         "data.flush_after=500ms",
         "data.scrub_pause=5s",
+        "restore.resume_within=5s",
         "data.page_cache=2MiB",
         "data.commit_history=4s",
         "tier.cache_size=4MiB",
