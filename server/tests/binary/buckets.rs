@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use crate::common::{Cluster, Node, Sql};
 
 /// The whole answer, from its status on.
-async fn post(node: &Node, query: &str, lines: &str) -> String {
+pub async fn post(node: &Node, query: &str, lines: &str) -> String {
     let mut stream = TcpStream::connect(node.grpc_address()).await.unwrap();
     let head = format!("POST /write?precision=s&{query} HTTP/1.1\r\nHost: node\r\nConnection: close");
     stream.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{lines}", lines.len()).as_bytes()).await.unwrap();

@@ -52,6 +52,8 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
     let queries = [
         "SELECT * FROM readings ORDER BY 1, 2",
         "SELECT * FROM busiest",
+        "SELECT relname, relforcerowsecurity FROM pg_class WHERE relrowsecurity",
+        "SELECT * FROM pg_policies ORDER BY policyname",
         "SELECT reloptions FROM pg_class WHERE relname = 'counts'",
         "SELECT *, (place).level, pg_typeof(stops), pg_typeof(codes), pg_typeof(doc), masklen(net) FROM sites",
         "INSERT INTO kinds (t) VALUES ('next') RETURNING id",

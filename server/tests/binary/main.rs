@@ -120,6 +120,7 @@ mod types;
 mod upgrades;
 mod uuid_times;
 mod view_security;
+mod row_security;
 mod whole_slots;
 mod wire_protocol;
 mod writers;

@@ -21,6 +21,7 @@ mod from;
 mod expressions;
 mod changes;
 mod joins;
+mod policies;
 mod answers;
 mod layouts;
 
@@ -38,6 +39,7 @@ use self::trial::Trial;
 use crate::common::{Postgres, binary};
 
 const TRIALS: u64 = 1000;
+const TRIALS_UNDER_POLICIES: u64 = 120;
 /// A busy machine may answer fewer than `TRIALS`. A number from the environment is always reached.
 const TIME: Duration = Duration::from_secs(30);
 /// Trials of the default run whose differences are known and not mended yet. Every other run asks them.
@@ -56,6 +58,12 @@ type Generate = fn(Choices) -> (Trial, Vec<u32>);
 /// The generators by name, each with its share of the trials.
 const FAMILIES: [(&str, Generate, usize); 3] =
     [("queries", select::trial, 4), ("changes", changes::trial, 1), ("joins", joins::trial, 3)];
+
+const FAMILIES_UNDER_POLICIES: [(&str, Generate, usize); 3] = [
+    ("queries", |choices| policies::trial(select::trial, choices), 2),
+    ("changes", |choices| policies::change_trial(changes::trial, choices), 2),
+    ("joins", |choices| policies::trial(joins::trial, choices), 1),
+];
 
 fn from_environment(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
@@ -94,8 +102,22 @@ struct Run {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn random_queries_have_postgresqls_rows() {
-    let run = Run::from_environment();
-    let setup = run.setup();
+    let run = Run::from_environment(FAMILIES, TRIALS);
+    compare(&run, run.setup()).await;
+}
+
+/// `RANDOM_SEED` also chooses the policies. Only a run with `RANDOM_QUERIES` has all layouts.
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
+async fn random_policies_leave_postgresqls_rows() {
+    let mut run = Run::from_environment(FAMILIES_UNDER_POLICIES, TRIALS_UNDER_POLICIES);
+    if run.time_max.is_some() && run.layouts.len() > 1 {
+        run.layouts = &run.layouts[1..3];
+    }
+    compare(&run, [tables::setup(), sides::setup(), policies::setup(run.seed)].into_iter().flatten().collect()).await;
+}
+
+async fn compare(run: &Run, setup: Vec<Setup>) {
     if from_environment("RANDOM_TABLES").is_some() {
         setup.iter().for_each(print_step);
     }
@@ -141,18 +163,18 @@ fn print_step(step: &Setup) {
 }
 
 impl Run {
-    fn from_environment() -> Self {
+    fn from_environment(families: [(&'static str, Generate, usize); 3], default_count: u64) -> Self {
         let names = ["RANDOM_QUERIES", "RANDOM_SEED", "RANDOM_FIRST", "RANDOM_LAYOUT"];
         let [count, seed, first, layout] = names.map(from_environment);
         let family = std::env::var("RANDOM_FAMILY").ok();
         let is_default = count.or(seed).or(first).or(layout).is_none() && family.is_none();
-        let chosen = FAMILIES.into_iter().filter(|(name, ..)| family.as_ref().is_none_or(|family| family == name));
+        let chosen = families.into_iter().filter(|(name, ..)| family.as_ref().is_none_or(|family| family == name));
         let turns: Vec<_> = chosen.flat_map(|(name, generate, share)| vec![(name, generate); share]).collect();
         assert!(!turns.is_empty(), "RANDOM_FAMILY is none of queries, changes and joins");
         let first = first.unwrap_or(0);
         Self {
             seed: seed.unwrap_or(1),
-            numbers: first..first + count.unwrap_or(TRIALS),
+            numbers: first..first + count.unwrap_or(default_count),
             layouts: layout.map_or(&LAYOUTS, |place| std::slice::from_ref(&LAYOUTS[place as usize])),
             turns,
             skipped: if is_default { OPEN } else { &[] },

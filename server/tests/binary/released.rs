@@ -136,6 +136,9 @@ async fn routines_and_triggers_keep_their_grammar_until_they_are_replaced() {
         assert_eq!(sql.fail(&format!("CALL run('{too_wide}')")).await.0, "42601");
     }
     assert_eq!(sql.rows("SELECT v FROM t ORDER BY id").await, ["10", "21", "3"]);
+    for newer in ["ALTER TABLE t ENABLE ROW LEVEL SECURITY", "CREATE POLICY p ON t", "CREATE ROLE r BYPASSRLS"] {
+        assert_eq!(sql.fail(newer).await.0, "55000", "{newer}");
+    }
     finalize(&node);
     sql.run("CALL run('CREATE DEFINER = meridian SQL SECURITY INVOKER SECURE VIEW w WITH (a = 1) AS TABLE t')").await;
     assert_eq!(

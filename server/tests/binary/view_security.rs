@@ -28,7 +28,7 @@ const VIEWS: &[&str] = &[
     "SELECT at, tenant, val, n FROM m GROUP BY 1, 2, 3, 4 HAVING min(n) > 0",
 ];
 
-const QUERIES: &[&str] = &[
+pub const QUERIES: &[&str] = &[
     "SELECT count(*) FROM w WHERE val::int > 0",
     "SELECT count(*) FROM w WHERE 6 / (6 - length(tenant)) > 0 AND 100 / n > 0 AND at >= '2024-01-02Z'",
     "SELECT count(*) FROM w WHERE peek(val) OR n = 3",
@@ -46,7 +46,7 @@ const QUERIES: &[&str] = &[
     "UPDATE wanted SET label = label FROM w WHERE n = id AND 100 / n > 0 RETURNING id > 0",
 ];
 
-async fn load(sql: &Sql) {
+pub async fn load(sql: &Sql) {
     for statement in SCHEMA {
         sql.run(statement).await;
     }

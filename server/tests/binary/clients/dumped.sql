@@ -51,3 +51,8 @@ CREATE PROCEDURE app.browse(INOUT c refcursor) LANGUAGE plpgsql AS $$ BEGIN OPEN
 CREATE FUNCTION app.tick() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT 1::bigint';
 SELECT set_integer_now_func('app."It''s"', 'app.tick');
 SELECT add_retention_policy('app."It''s"', 500);
+
+ALTER TABLE app.sites ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY own ON app.sites USING (name = current_user) WITH CHECK (id = current_setting('app.site')::int);
+CREATE POLICY known ON app.sites AS RESTRICTIVE FOR UPDATE TO reader USING (EXISTS (SELECT FROM readings WHERE sites.id > 0));
+COMMENT ON POLICY own ON app.sites IS 'one site each';

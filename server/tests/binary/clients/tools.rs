@@ -71,6 +71,9 @@ async fn a_dump_is_read_back() {
     for part in [
         "FUNCTION public.doubled();",
         "PROCEDURE app.count_up",
+        "CREATE POLICY known ON app.sites AS RESTRICTIVE FOR UPDATE TO reader",
+        "FORCE ROW LEVEL SECURITY",
+        "COMMENT ON POLICY own",
         "one a minute",
         "CREATE DOMAIN app.few AS app.positive NOT NULL",
         "CONSTRAINT small CHECK ((VALUE < (10)::numeric))",

@@ -48,3 +48,7 @@ CREATE MATERIALIZED VIEW unfilled AS SELECT 1 AS one WITH NO DATA;
 
 CREATE TABLE scratch (id serial);
 CREATE TABLE bookings (room int, EXCLUDE (room WITH =));
+
+ALTER TABLE kinds ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY own ON kinds USING (t = current_setting('app.tenant')) WITH CHECK (id > 0);
+CREATE POLICY few ON kinds AS RESTRICTIVE FOR DELETE TO meridian USING (id < 5);

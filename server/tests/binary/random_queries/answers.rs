@@ -12,7 +12,8 @@ use crate::common::{Sql, sqlstate_of};
 const SHOWN_ROWS_MAX: usize = 12;
 
 /// Errors that depend on neither the plan nor one of our extensions, so Meridian must refuse the statement too.
-const REFUSALS: [&str; 8] = [
+const REFUSALS: [&str; 9] = [
+    sqlstate::INSUFFICIENT_PRIVILEGE,
     sqlstate::AMBIGUOUS_COLUMN,
     sqlstate::UNDEFINED_COLUMN,
     sqlstate::UNDEFINED_TABLE,

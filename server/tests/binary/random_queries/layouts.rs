@@ -129,6 +129,16 @@ impl Both {
             place = format!("{place}, only after {WITHOUT_PUSHDOWN}");
             seen = self.answer(&self.without_pushdown, trial).await;
         }
+        // PostgreSQL lets the WHERE of DO UPDATE read a hidden row, and skip it.
+        let has_upsert_condition =
+            |text: &String| text.split_once(" DO UPDATE ").is_some_and(|(_, rest)| rest.contains(" WHERE "));
+        if let Answer::Error { state, message } = &seen
+            && expected.state().is_none()
+            && message.contains("(USING expression)")
+            && trial.statements.iter().any(has_upsert_condition)
+        {
+            return Verdict::Unjudged { state: state.clone(), message: message.clone() };
+        }
         if seen.state().is_some() {
             place += &self.revive().await;
         }

@@ -80,6 +80,17 @@ async fn a_writer_needs_insert_and_gains_nothing_else() {
 }
 
 #[tokio::test]
+async fn policies_hold_for_queries_and_writers() {
+    let (node, sql, _) = super::start().await;
+    sql.run("CREATE USER app; CREATE TABLE t (n bigint); INSERT INTO t VALUES (50); GRANT ALL ON t TO app").await;
+    sql.run("ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY low ON t USING (n < 10)").await;
+    let app = Client::connect(Options::new(url(&node)).credentials("app", "")).await.unwrap();
+    assert_eq!(app.write_once("t", &numbers([1, 11]), "a", 1).await.unwrap_err().sqlstate, "42501");
+    assert_eq!(app.write_once("t", &numbers([2]), "a", 1).await, Ok(true));
+    assert_eq!(texts(app.query("TABLE t", &[]).await).await, ["2"]);
+}
+
+#[tokio::test]
 async fn only_a_port_by_default_is_handed_over_to_another_node() {
     let folder = tempfile::tempdir().unwrap();
     let node = |name: &str, flags| {
