@@ -33,7 +33,6 @@ mod schemas;
 mod series;
 mod settings;
 mod slots;
-mod standby;
 
 #[cfg(test)]
 mod tests;
@@ -214,7 +213,6 @@ impl Catalog {
     }
 
     fn apply_one(&mut self, version: CatalogVersion, command: Command) -> Outcome {
-        self.check_standby_takes(&command)?;
         match command {
             Command::CreateTable(create) => self.create_table(version, create),
             Command::DropTable { namespace, name, if_exists } => self.drop_table(&namespace, &name, if_exists),
@@ -231,8 +229,6 @@ impl Catalog {
                 self.start_node(&start, nodes::Announcement { address, sql_address, shards, log_end, release })
             }
             Command::RaiseVersion(version) => self.raise_version(version),
-            Command::ExpectSetting { name, value } => self.expect_setting(&name, value.as_deref()),
-            Command::Replay(replay) => self.replay(version, replay),
             Command::Rehearsal => Ok(Reply::Done),
             Command::Placement(command) => self.apply_placement(command),
             Command::SetNodeState { node, state } => self.set_node_state(node, state),

@@ -17,7 +17,6 @@ mod floor;
 mod in_sync_min;
 mod single;
 mod turns;
-mod replay;
 mod workspace;
 
 mod commit;

@@ -4,7 +4,6 @@
 
 mod convert;
 mod findings;
-mod commits;
 mod look_up;
 
 mod keys;
@@ -21,7 +20,6 @@ use arrow::error::ArrowError;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CommandId, TransactionId, Ts};
 
-pub use self::commits::VersionedRows;
 use self::convert::SchemaConversion;
 use self::findings::Findings;
 pub use self::findings::Reading;

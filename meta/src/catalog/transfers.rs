@@ -104,7 +104,7 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    pub(super) fn raise_floors(&mut self, floors: Floors) -> Result<(), Refusal> {
+    fn raise_floors(&mut self, floors: Floors) -> Result<(), Refusal> {
         let counters = &mut self.counters;
         counters.oid = counters.oid.max(floors.oid);
         counters.hypertable = counters.hypertable.max(floors.hypertable);

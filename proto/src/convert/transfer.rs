@@ -3,7 +3,7 @@
 use super::{ConvertError, convert_all, into_all, required};
 use crate::ids::{ChunkId, Ts};
 use crate::time::TimeUs;
-use crate::transfer::{CatalogReplay, Floors, Resumption, Transfer, TransferKind, TransferProgress, TransferStep};
+use crate::transfer::{Floors, Resumption, Transfer, TransferKind, TransferProgress, TransferStep};
 use crate::wire;
 use crate::wire::transfer_step::Step;
 
@@ -96,22 +96,5 @@ impl TryFrom<wire::TransferStep> for TransferStep {
             Step::DropChunks(dropped) => Self::DropChunks(dropped.chunks.into_iter().map(ChunkId).collect()),
             Step::Discard(_) => Self::Discard,
         })
-    }
-}
-
-impl From<CatalogReplay> for wire::CatalogReplay {
-    fn from(CatalogReplay { floors, removed, changed }: CatalogReplay) -> Self {
-        let Floors { timestamp, oid, hypertable, job } = floors;
-        Self { removed: into_all(removed), changed: into_all(changed), oid, hypertable, job, timestamp: timestamp.0 }
-    }
-}
-
-impl TryFrom<wire::CatalogReplay> for CatalogReplay {
-    type Error = ConvertError;
-
-    fn try_from(wire: wire::CatalogReplay) -> Result<Self, ConvertError> {
-        let wire::CatalogReplay { removed, changed, oid, hypertable, job, timestamp } = wire;
-        let floors = Floors { timestamp: Ts(timestamp), oid, hypertable, job };
-        Ok(Self { floors, removed: convert_all(removed)?, changed: convert_all(changed)? })
     }
 }
