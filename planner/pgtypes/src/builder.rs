@@ -494,7 +494,7 @@ fn packed_of_text(of: Packed, text: &[u8], format: &Format) -> Result<Vec<u8>, V
             range::of_ends(range::parse(text)?, &subtype, |end| from_text(&subtype, end, format))?.encode()
         }
         None if let Some(range) = of.range() => {
-            multirange::of_ranges(multirange::parse(text)?, &|text| packed_of_text(range, text, format))?
+            multirange::of_ranges(multirange::parse(text)?, |text| packed_of_text(range, text, format))?
         }
         None if of == Packed::Timetz => datetime::parse_timetz(text, format)?.encode(),
         None => network::parse(text, of)?.encode(),
@@ -507,7 +507,7 @@ fn packed_of_binary(of: Packed, bytes: &[u8]) -> Result<Vec<u8>, ValueError> {
             range::of_ends(range::parse_binary(bytes)?, &subtype, |end| from_binary(&subtype, end))?.encode()
         }
         None if let Some(range) = of.range() => {
-            multirange::of_ranges(multirange::parse_binary(bytes)?, &|bytes| packed_of_binary(range, bytes))?
+            multirange::of_ranges(multirange::parse_binary(bytes)?, |bytes| packed_of_binary(range, bytes))?
         }
         None if of == Packed::Timetz => timetz_of_binary(bytes)?.encode(),
         None => network::parse_binary(bytes, of)?.encode(),

@@ -78,7 +78,7 @@ impl Binder<'_> {
         Ok(reader_of(columns, Source::Part { index, query: None }))
     }
 
-    /// Returns the query of a lock, which takes its row locks itself in each run. The part is left with no rows to lock.
+    /// Returns the query of a lock, which takes its row locks itself in each run. The part keeps no rows to lock.
     fn with_correlated_lock(&mut self, mut lock: BoundLock) -> Query {
         let targets = vec![Expr::new(Node::Constant(true.into()), Type::Bool)];
         let constant = Query { targets, names: vec!["row".to_owned()], ..Query::default() };

@@ -286,7 +286,7 @@ fn not_inherited(source: &Name, column: &str) -> SqlError {
         .with_hint("To publish all rows of the aggregate, its owner can create a view of it.")
 }
 
-/// The value of `(SELECT current_setting(...))`, which policies write to have it computed once. Here it would be a join.
+/// The value of `(SELECT current_setting(...))`, which policies write to compute it once. Here it would be a join.
 fn lone_value(part: &Expr) -> Option<&Expr> {
     let Node::Subquery(Sublink::Value, query) = &part.node else { return None };
     let [value] = query.expressions()[..] else { return None };

@@ -11,7 +11,7 @@ use crate::error::{ValueError, lossy};
 /// The union of ranges that `read` turns into their stored bytes.
 pub(crate) fn of_ranges(
     ranges: Vec<&[u8]>,
-    read: &dyn Fn(&[u8]) -> Result<Vec<u8>, ValueError>,
+    read: impl Fn(&[u8]) -> Result<Vec<u8>, ValueError>,
 ) -> Result<Vec<u8>, ValueError> {
     let ranges = ranges.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
     Ok(ranges.iter().filter_map(|range| Range::decode(range)).collect::<Multirange>().encode())
