@@ -80,7 +80,8 @@ async fn no_expression_meets_a_hidden_row_in_compressed_chunks_of_three_nodes() 
 #[tokio::test]
 async fn a_thousand_tenants_share_one_cached_plan() {
     let (node, owner, _) = readings().await;
-    owner.run("CREATE ROLE other").await;
+    // With `$user` in the search path, each role has plans of its own.
+    owner.run("CREATE ROLE other; SET search_path = public").await;
     for tenant in 1..=1000 {
         let role = ["app", "other"][tenant % 2];
         let query = format!("SET ROLE {role}; SET app.tenant = {tenant}; SELECT v FROM m WHERE time = 1");
@@ -130,7 +131,7 @@ async fn explain_and_statistics_tell_nothing_about_hidden_rows() {
             is_told
         );
         let analyzed = sql.rows("EXPLAIN (ANALYZE, BUFFERS) SELECT v FROM m WHERE v = 7").await.join("\n");
-        assert_eq!(analyzed.contains("rows"), is_told, "{analyzed}");
+        assert_eq!(analyzed.contains("rows="), is_told, "{analyzed}");
         assert_eq!(sql.one("SELECT count(*) FROM pg_stats").await != "0", is_told);
     }
 }
