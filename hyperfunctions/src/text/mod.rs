@@ -7,6 +7,7 @@ pub(crate) mod bytes;
 mod digests;
 mod escapes;
 mod hashes;
+mod jenkins;
 pub(crate) mod expressions;
 pub(crate) mod patterns;
 pub(crate) mod matches;
@@ -28,6 +29,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         digests::functions(),
         escapes::functions(),
         hashes::functions(),
+        jenkins::functions(),
         patterns::functions(),
         matches::functions(),
         quoting::functions(),
