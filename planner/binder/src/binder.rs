@@ -10,7 +10,7 @@ mod domains;
 mod type_names;
 mod ignored_clauses;
 mod names;
-mod catalog_columns;
+mod system_columns;
 mod variables;
 mod operators;
 mod calls;

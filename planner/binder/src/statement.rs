@@ -169,6 +169,8 @@ pub struct BoundReturning {
     pub rows: OutputQuery,
     /// Positions in the table, if only distinct columns are returned as they are. These need no plan.
     pub positions: Option<Vec<usize>>,
+    /// Whether each row of an INSERT is followed by a flag that is true if ON CONFLICT has updated it.
+    pub reads_xmax: bool,
 }
 
 #[derive(Debug)]

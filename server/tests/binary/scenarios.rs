@@ -12,7 +12,8 @@ const SETUP: &str = "CREATE SCHEMA s; SET search_path = s";
 const TEARDOWN: &str = "DROP SCHEMA s CASCADE";
 /// The files that are mainly about writes.
 const WRITES: &str = "after_events assignments bound_writes changes code_within_parts consecutive_inserts earlier_rows \
-    equal_rows ordered_defaults referential_actions shared_ctes targets triggers updatable_views upserts write_names";
+    equal_rows ordered_defaults referential_actions \
+    returned_xmax shared_ctes targets triggers updatable_views upserts write_names";
 
 #[tokio::test]
 async fn one_node_with_fresh_chunks() {

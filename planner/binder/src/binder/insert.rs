@@ -61,7 +61,9 @@ impl Binder<'_> {
             let update = written.update.as_ref().map(|update| self.conflict_update(&insert.target, &table, update));
             conflict = Some(BoundConflict { key, update: update.transpose()? });
         }
+        self.state().binds_insert_returning = true;
         let returning = insert.returning.as_ref().map(|items| self.returning(&table, items, usage)).transpose()?;
+        self.state().binds_insert_returning = false;
         let access = self.target_access();
         let checks = |command, rows| self.policy_checks(&table, &access.views, &commands_of(command, &access), rows);
         let policies =

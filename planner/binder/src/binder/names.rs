@@ -48,9 +48,10 @@ impl Binder<'_> {
         if let Some(value) = column_of(std::slice::from_ref(self.item(found)), column, false)? {
             return Ok(lifted(value.clone(), found.0));
         }
-        if let Some(value) = self.catalog_column(found, column)? {
+        if let Some(value) = self.system_column(found, column)? {
             return Ok(value);
         }
+        self.check_no_ctid(Some(found), column)?;
         let missing = || {
             SqlError::new(UNDEFINED_COLUMN, format!("column {}.{column} does not exist", relation[relation.len() - 1]))
         };
@@ -67,7 +68,7 @@ impl Binder<'_> {
             return Ok(self.whole_row(found));
         }
         if self.level().items.len() == 1
-            && let Some(value) = self.catalog_column((0, 0), name)?
+            && let Some(value) = self.system_column((0, 0), name)?
         {
             return Ok(value);
         }
@@ -75,7 +76,7 @@ impl Binder<'_> {
         if let Some(oid) = last.map(|last| self.table_oid((0, last))).transpose()?.flatten() {
             return Ok(oid);
         }
-        self.alias(name).ok_or_else(|| self.no_column(name))
+        self.alias(name).ok_or_else(|| self.check_no_ctid(None, name).err().unwrap_or_else(|| self.no_column(name)))
     }
 
     /// Released versions know the names of the select list within the expressions of the clauses after it.

@@ -27,6 +27,8 @@ pub(super) struct StatementState<'a> {
     pub written_view: Option<Arc<UpdatableView>>,
     /// Whether the write at hand reads a column of its target.
     pub reads_target: bool,
+    /// Whether the RETURNING at hand is that of an INSERT.
+    pub binds_insert_returning: bool,
 }
 
 impl<'a> Binder<'a> {
@@ -39,6 +41,7 @@ impl<'a> Binder<'a> {
             enclosing_view: None,
             written_view: None,
             reads_target: false,
+            binds_insert_returning: false,
         });
     }
 

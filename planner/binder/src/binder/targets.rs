@@ -20,6 +20,7 @@ use super::errors::syntax;
 use super::literals::integer;
 use super::scope::{Level, with_volatility};
 use super::subqueries::linked;
+use super::system_columns::IS_UPDATED;
 use super::{Binder, Purpose};
 use crate::Result;
 use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, references};
@@ -276,8 +277,12 @@ impl Binder<'_> {
         self.expand_target(&mut query);
         let mut inputs = references(TARGET, table.schema.columns.len()).collect();
         self.add_joined_inputs(&query, &mut inputs);
+        let reads_xmax = self.state().binds_insert_returning
+            && query.any(&mut |part, up| part.node == Node::Column(ColumnRef { up, ..IS_UPDATED }));
+        inputs.extend(reads_xmax.then_some(IS_UPDATED));
         let positions = plain_positions(table, &query);
-        Ok(BoundReturning { rows: OutputQuery { inputs: Some(inputs), ..OutputQuery::new(query, usage) }, positions })
+        let rows = OutputQuery { inputs: Some(inputs), ..OutputQuery::new(query, usage) };
+        Ok(BoundReturning { rows, positions, reads_xmax })
     }
 
     /// Adds the columns that a query reads of the level's relations other than the target.

@@ -22,6 +22,7 @@ use meridian_proto::object::TriggerEvent;
 
 use super::constraint_checker::Upsert;
 use super::executor::WriteExecutor;
+use super::returning::with_update_field;
 use super::routine_host::RoutineHost;
 use super::rows::RowMaker;
 use super::table_keys::{keys_of, referring, refers_to_itself};
@@ -111,6 +112,7 @@ impl WriteExecutor<'_> {
         writer.returned = (insert.returning.is_some() || !insert.checks.is_empty()).then(Vec::new);
         writer.evaluates_returned = !insert.checks.is_empty()
             || insert.returning.as_ref().is_some_and(|returning| returning.positions.is_none());
+        writer.returns_xmax = insert.returning.as_ref().is_some_and(|returning| returning.reads_xmax);
         Ok(writer)
     }
 
@@ -149,7 +151,9 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<Option<RecordBatch>, SqlError> {
         let Some(written) = &mut writer.returned else { return Ok(None) };
-        let rows = concat_batches(&context.schema_of(&writer.table), &std::mem::take(written))?;
+        let schema = context.schema_of(&writer.table);
+        let schema = if writer.returns_xmax { with_update_field(&schema) } else { schema };
+        let rows = concat_batches(&schema, &std::mem::take(written))?;
         self.check_views(&insert.checks, &insert.table, &rows, context).await?;
         Ok(Some(rows))
     }

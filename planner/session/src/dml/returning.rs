@@ -1,7 +1,9 @@
 //! RETURNING. It is evaluated before the rows are committed, so that its errors leave nothing behind.
 
-use arrow::array::RecordBatch;
-use arrow::datatypes::FieldRef;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
+use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
@@ -37,4 +39,17 @@ pub(crate) fn returned_columns(rows: RecordBatch, tag: &'static str) -> Result<O
         |field: &FieldRef| Ok(OutputColumn { catalog_type: CatalogType::of_field(field), ..stored_column(field)? });
     let columns = rows.schema_ref().fields().iter().map(column).collect::<Result<_, SqlError>>()?;
     Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
+}
+
+/// Appends the flag from which RETURNING computes `xmax`. It is true at the positions in `updated`.
+pub(super) fn with_update_flags(written: &RecordBatch, updated: &[usize]) -> Result<RecordBatch, SqlError> {
+    let mut flags = vec![false; written.num_rows()];
+    updated.iter().for_each(|row| flags[*row] = true);
+    let flags: ArrayRef = Arc::new(BooleanArray::from(flags));
+    Ok(RecordBatch::try_new(with_update_field(written.schema_ref()), [written.columns(), &[flags]].concat())?)
+}
+
+pub(super) fn with_update_field(schema: &Schema) -> SchemaRef {
+    let flag = [Arc::new(Field::new("xmax", DataType::Boolean, false))];
+    Arc::new(Schema::new([&schema.fields()[..], &flag].concat()))
 }

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::constraint_checker::{Admitted, ConstraintChecker, Hashes, Merging, Upsert, Watch};
 use super::executor::WriteExecutor;
 use super::policy_checker::PolicyChecks;
+use super::returning::with_update_flags;
 use crate::dml::table_keys::{keys_of, refers_to_itself};
 use crate::statement_snapshot::StatementSnapshot;
 
@@ -34,6 +35,10 @@ pub(crate) struct TableWriter {
     pub returned: Option<Vec<RecordBatch>>,
     /// Whether RETURNING or a CHECK OPTION evaluates expressions, which must not run for a row with a taken key.
     pub evaluates_returned: bool,
+    /// Whether each returned row is followed by the flag from which RETURNING computes `xmax`.
+    pub returns_xmax: bool,
+    /// Positions among the written rows of the last guarded batch of those that DO UPDATE has changed.
+    updated: Vec<usize>,
     /// Checked rows that are not sent yet. The last rows of a transaction may be written and committed in one phase.
     pub held: Vec<RecordBatch>,
     /// The first batch of a statement that is its whole transaction. If no other follows, its write checks its keys.
@@ -74,6 +79,8 @@ impl TableWriter {
             rows: 0,
             returned: None,
             evaluates_returned: false,
+            returns_xmax: false,
+            updated: Vec::new(),
             held: Vec::new(),
             sparse: SparseRowBuffer::default(),
             unchecked: None,
@@ -120,12 +127,13 @@ impl TableWriter {
             self.watch = checker.watch(&self.table)?;
             checker.recent_snapshot = Some(self.snapshot.clone());
         }
-        let Admitted { new, written, is_written } = match (&mut self.watch, &mut self.merging) {
+        let Admitted { new, written, is_written, updated } = match (&mut self.watch, &mut self.merging) {
             (Some(watch), Some(merging)) => Box::pin(checker.admit_points(watch, &self.table, &batch, merging)).await?,
             (Some(watch), None) => checker.admit(watch, &self.table, &batch, self.upsert.as_ref()).await?,
-            (None, _) => Admitted { is_written: vec![true; batch.num_rows()], new: batch.clone(), written: batch },
+            (None, _) => Admitted::inserted(batch.clone(), vec![true; batch.num_rows()]),
         };
         self.is_written = is_written;
+        self.updated = updated;
         if let Some(referenced) = &mut self.referenced {
             let format = Arc::clone(&checker.environment.format);
             checker.check_references(&self.table, &new.slice(0, 0), &new, &format).await?;
@@ -208,7 +216,7 @@ impl WriteExecutor<'_> {
             if writer.is_guarded() { Box::pin(self.admit(writer, batch)).await? } else { (batch.clone(), batch) };
         writer.rows += written.num_rows() as u64;
         if let Some(returned) = &mut writer.returned {
-            returned.push(written);
+            returned.push(if writer.returns_xmax { with_update_flags(&written, &writer.updated)? } else { written });
         }
         if new.num_rows() > 0 {
             writer.held.push(new);

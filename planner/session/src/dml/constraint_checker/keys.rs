@@ -31,6 +31,15 @@ pub(crate) struct Admitted {
     pub written: RecordBatch,
     /// For each offered row, whether it is among those.
     pub is_written: Vec<bool>,
+    /// Positions in `written` of the rows that DO UPDATE has changed.
+    pub updated: Vec<usize>,
+}
+
+impl Admitted {
+    /// The result without any updated row.
+    pub(crate) fn inserted(new: RecordBatch, is_written: Vec<bool>) -> Self {
+        Self { written: new.clone(), new, is_written, updated: Vec::new() }
+    }
 }
 
 /// The fate of new rows, as far as the first one that is refused.
@@ -120,7 +129,7 @@ impl Watch {
         format: &Format,
     ) -> Result<Admitted, SqlError> {
         if self.remember_distinct(hashes) {
-            return Ok(Admitted { new: rows.clone(), written: rows.clone(), is_written: vec![true; rows.num_rows()] });
+            return Ok(Admitted::inserted(rows.clone(), vec![true; rows.num_rows()]));
         }
         let verdict = self.judge(hashes, &[], upsert, |key, row| key.violated(table, rows, row, format));
         verdict.error.map_or(Ok(()), Err)?;
@@ -129,7 +138,7 @@ impl Watch {
             true => filter_record_batch(rows, &BooleanArray::from(verdict.is_new.clone()))?,
             false => rows.clone(),
         };
-        Ok(Admitted { written: new.clone(), new, is_written: verdict.is_new })
+        Ok(Admitted::inserted(new, verdict.is_new))
     }
 
     /// Notes the hashes if all are new to the statement, with one probe for each. Otherwise it notes none.
@@ -209,10 +218,10 @@ impl ConstraintChecker {
             }
         }
         let absent = filter_record_batch(rows, &BooleanArray::from(is_absent.clone()))?;
-        let Admitted { new, written, is_written } = self.admit_locked(watch, table, &absent, upsert).await?;
+        let Admitted { new, is_written, .. } = self.admit_locked(watch, table, &absent, upsert).await?;
         let mut of_absent = is_written.into_iter();
         let is_written = is_absent.into_iter().map(|is_absent| is_absent && of_absent.next() == Some(true)).collect();
-        Ok(Admitted { new, written, is_written })
+        Ok(Admitted::inserted(new, is_written))
     }
 
     /// Forgets the keys of `rows` that the statement has written, and that a trigger has deleted or changed since. All
@@ -269,7 +278,13 @@ impl ConstraintChecker {
                 parts.push((rows, hashes));
             }
         }
+        let (mut updated, mut start) = (Vec::new(), 0);
+        for part in &admitted {
+            updated.extend(part.updated.iter().map(|row| start + row));
+            start += part.written.num_rows();
+        }
         Ok(Admitted {
+            updated,
             new: concat_batches(rows.schema_ref(), admitted.iter().map(|part| &part.new))?,
             written: concat_batches(rows.schema_ref(), admitted.iter().map(|part| &part.written))?,
             is_written: admitted.into_iter().flat_map(|part| part.is_written).collect(),
@@ -314,7 +329,7 @@ impl ConstraintChecker {
         let is_new = BooleanArray::from(verdict.is_new.clone());
         let new = filter_record_batch(rows, &is_new)?;
         let Some((chosen, gone, changed, snapshot)) = updated else {
-            return Ok(Some(Admitted { written: new.clone(), new, is_written: verdict.is_new }));
+            return Ok(Some(Admitted::inserted(new, verdict.is_new)));
         };
         let (passed, gone, changed) = self.fire_before(table, gone, changed, snapshot).await?;
         if let Some(upsert) = upsert {
@@ -331,8 +346,9 @@ impl ConstraintChecker {
         let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
         order.extend(chosen.into_iter().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))));
         let is_written = (0..rows.num_rows()).map(|row| order.contains_key(&row)).collect();
+        let updated = order.values().enumerate().filter_map(|(at, (source, _))| (*source == 1).then_some(at)).collect();
         let written = interleave_record_batch(&[rows, &changed], &order.into_values().collect::<Vec<_>>())?;
-        Ok(Some(Admitted { new, written, is_written }))
+        Ok(Some(Admitted { new, written, is_written, updated }))
     }
 
     /// Fails with 40001 if ON CONFLICT meets a row that a REPEATABLE READ transaction cannot see.

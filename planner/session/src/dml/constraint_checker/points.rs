@@ -85,7 +85,7 @@ impl ConstraintChecker {
         let mut is_written = vec![false; rows.num_rows()];
         verdict.new.iter().for_each(|row| is_written[*row as usize - stored_count] = true);
         let new = if verdict.new.len() == rows.num_rows() { rows.clone() } else { rows_at(&all, verdict.new)? };
-        Ok(Admitted { written: new.clone(), new, is_written })
+        Ok(Admitted::inserted(new, is_written))
     }
 
     async fn set_fields(

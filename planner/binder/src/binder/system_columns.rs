@@ -1,0 +1,67 @@
+//! The system columns `xmin`, `xmax`, `cmin` and `cmax` of the tables in `pg_catalog`, and `xmax` in the RETURNING of
+//! an INSERT. Stored rows of users have no system columns.
+
+use meridian_planner_base::error::SqlError;
+
+use super::Binder;
+use super::clause::Clause;
+use super::names::ItemRef;
+use crate::Result;
+use crate::output::TARGET;
+use crate::tree::{ColumnRef, Expr, Node, Source};
+use crate::types::Type;
+
+/// The input of an INSERT's RETURNING that tells whether ON CONFLICT has updated the row. Its relation follows the
+/// target and `excluded`.
+pub(super) const IS_UPDATED: ColumnRef = ColumnRef { up: 0, relation: TARGET + 2, position: 0 };
+
+impl Binder<'_> {
+    /// `None` for other columns and other relations.
+    pub(super) fn system_column(&mut self, found: ItemRef, name: &str) -> Result<Option<Expr>> {
+        if name == "xmax" && self.is_returned_by_insert(found) {
+            let is_updated = Expr::new(Node::Column(ColumnRef { up: found.0, ..IS_UPDATED }), Type::Bool);
+            return self.built_in("_upsert_xmax", vec![is_updated]).map(Some);
+        }
+        self.catalog_column(found, name)
+    }
+
+    /// Rejects `ctid` if any table is in scope. `found` is the relation that qualifies the name.
+    pub(super) fn check_no_ctid(&self, found: Option<ItemRef>, name: &str) -> Result<()> {
+        let is_table = |up: usize, relation: Option<usize>| {
+            let relations = &self.levels[self.levels.len() - 1 - up].query.relations;
+            matches!(relation.map(|index| &relations[index].source), Some(Source::Table { .. }))
+        };
+        let mut levels = self.levels.iter().rev().enumerate();
+        let has_table = match found {
+            _ if name != "ctid" => false,
+            Some(found) => is_table(found.0, self.item(found).relation),
+            None => levels.any(|(up, level)| level.items.iter().any(|item| is_table(up, item.relation))),
+        };
+        if !has_table {
+            return Ok(());
+        }
+        Err(SqlError::unsupported("system column \"ctid\" is not supported").with_hint(
+            "Delete in batches by a key or by ranges of time. Remove duplicates with \
+             WITH d AS (DELETE FROM t WHERE ... RETURNING *) INSERT INTO t SELECT DISTINCT * FROM d.",
+        ))
+    }
+
+    fn is_returned_by_insert(&self, found: ItemRef) -> bool {
+        self.statement.as_ref().is_some_and(|state| state.binds_insert_returning && state.written_view.is_none())
+            && self.levels[self.levels.len() - 1 - found.0].clause == Clause::Returning
+            && self.item(found).relation == Some(TARGET)
+    }
+
+    fn catalog_column(&mut self, found: ItemRef, name: &str) -> Result<Option<Expr>> {
+        let relations = &self.levels[self.levels.len() - 1 - found.0].query.relations;
+        let source = self.item(found).relation.map(|index| &relations[index].source);
+        let is_catalog =
+            matches!(source, Some(Source::Table { table, .. }) if table.name.schema.as_deref() == Some("pg_catalog"));
+        if !is_catalog || !["xmin", "xmax", "cmin", "cmax"].contains(&name) {
+            return Ok(None);
+        }
+        // A table's first column is an OID, which only an outer join makes NULL.
+        let first = self.columns_of(found).into_iter().next().filter(|(_, first)| first.of.is_oid());
+        first.map(|(_, first)| self.built_in(&format!("_catalog_{name}"), vec![first])).transpose()
+    }
+}
