@@ -22,6 +22,7 @@ mod continuous;
 mod roles;
 mod policies;
 mod alter_table;
+mod adopt_index;
 mod alter_object;
 mod validate_constraints;
 mod alter_column_type;

@@ -148,6 +148,9 @@ impl DdlExecutor<'_> {
                 sequences.into_iter().try_for_each(|command| self.session.keep(command))
             }
             TableAction::AddConstraint(constraint) => self.add_written_constraint(id, constraint, cancel).await,
+            TableAction::AdoptIndex { name, index, is_primary } => {
+                Box::pin(self.adopt_index(table, index, name.as_deref(), *is_primary, cancel)).await
+            }
             TableAction::ValidateConstraint { name } => {
                 let found = table.constraints.iter().find(|constraint| constraint.name == *name);
                 // Released versions accept any name.

@@ -259,6 +259,10 @@ fn constraint(constraint: &ast::TableConstraint) -> ClauseCheck {
         ast::TableConstraint::Unique(key) => unique_key(key),
         ast::TableConstraint::ForeignKey(key) => foreign_key(key),
         ast::TableConstraint::Check(condition) => check(condition),
+        ast::TableConstraint::PrimaryKeyUsingIndex(using) | ast::TableConstraint::UniqueUsingIndex(using) => {
+            let ast::ConstraintUsingIndex { name: _, index_name: _, characteristics } = using;
+            characteristics.iter().try_for_each(enforcement)
+        }
         _ => ControlFlow::Continue(()),
     }
 }

@@ -87,6 +87,12 @@ pub enum TableAction {
         change: IdentityChange,
     },
     AddConstraint(WrittenConstraint),
+    /// ADD PRIMARY KEY or UNIQUE with USING INDEX. Without a name, the constraint takes that of the index.
+    AdoptIndex {
+        name: Option<String>,
+        index: String,
+        is_primary: bool,
+    },
     /// Every constraint is valid, so this only checks the name.
     ValidateConstraint {
         name: String,
@@ -226,9 +232,11 @@ fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> 
             vec![TableAction::RenameConstraint { from: identifier(&old_name), to: identifier(&new_name) }]
         }
         AlterTableOperation::AlterColumn { column_name, op } => vec![column_action(identifier(&column_name), op)?],
-        AlterTableOperation::AddConstraint { constraint, not_valid: _ } => {
-            vec![TableAction::AddConstraint(constraints::of_table(&constraint)?)]
-        }
+        AlterTableOperation::AddConstraint { constraint, not_valid: _ } => vec![match &constraint {
+            ast::TableConstraint::PrimaryKeyUsingIndex(using) => adopt_index(using, true)?,
+            ast::TableConstraint::UniqueUsingIndex(using) => adopt_index(using, false)?,
+            other => TableAction::AddConstraint(constraints::of_table(other)?),
+        }],
         AlterTableOperation::DropConstraint { name, if_exists, drop_behavior } => {
             let cascade = drop_behavior == Some(ast::DropBehavior::Cascade);
             vec![TableAction::DropConstraint { name: identifier(&name), if_exists, cascade }]
@@ -250,6 +258,12 @@ fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> 
         }
         other => return Err(SqlError::unsupported(format!("ALTER TABLE ... {other} is not supported"))),
     })
+}
+
+fn adopt_index(using: &ast::ConstraintUsingIndex, is_primary: bool) -> Result<TableAction, SqlError> {
+    let ast::ConstraintUsingIndex { name, index_name, characteristics } = using;
+    constraints::check_characteristics(characteristics.as_ref())?;
+    Ok(TableAction::AdoptIndex { name: name.as_ref().map(identifier), index: identifier(index_name), is_primary })
 }
 
 fn column_action(column: String, operation: AlterColumnOperation) -> Result<TableAction, SqlError> {

@@ -183,7 +183,8 @@ pub(crate) fn of_table(constraint: &TableConstraint) -> Result<WrittenConstraint
         TableConstraint::Unique(key) => unique_key(key).map(WrittenConstraint::OfColumns),
         TableConstraint::ForeignKey(key) => foreign_key(key).map(WrittenConstraint::OfColumns),
         TableConstraint::Check(condition) => Ok(check(None, condition)),
-        TableConstraint::Exclude(_) => Err(SqlError::unsupported("EXCLUDE constraints are not supported")),
+        TableConstraint::Exclude(_) => Err(SqlError::unsupported("EXCLUDE constraints are not supported")
+            .with_hint("Use a unique key for equal values, and a trigger for ranges that must not overlap.")),
         other => Err(SqlError::unsupported(format!("constraint {other} is not supported"))),
     }
 }
@@ -282,7 +283,7 @@ fn action(action: Option<ast::ReferentialAction>) -> ReferenceAction {
 }
 
 /// Rejects INITIALLY DEFERRED, since a key is checked at the end of each statement.
-fn check_characteristics(written: Option<&ast::ConstraintCharacteristics>) -> Result<(), SqlError> {
+pub(super) fn check_characteristics(written: Option<&ast::ConstraintCharacteristics>) -> Result<(), SqlError> {
     let Some(ast::ConstraintCharacteristics { deferrable, initially, enforced: _ }) = written else { return Ok(()) };
     if *initially == Some(ast::DeferrableInitial::Deferred) {
         return Err(SqlError::unsupported("keys that are INITIALLY DEFERRED are not supported"));
