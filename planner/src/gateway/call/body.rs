@@ -23,6 +23,11 @@ impl Caller {
             let message = format!("a message exceeds the limit of {MESSAGE_BYTES_MAX} bytes");
             return Err(SqlError::new(PROGRAM_LIMIT_EXCEEDED, message).with_hint("Send fewer rows at a time."));
         }
+        self.hold(bytes).await
+    }
+
+    /// Raises the request's memory to any size within the budget.
+    pub async fn hold(&self, bytes: usize) -> Result<(), SqlError> {
         // A message beyond the whole budget never fits, so its SQLSTATE must not invite a retry.
         self.door
             .budget

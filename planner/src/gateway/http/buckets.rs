@@ -75,13 +75,23 @@ impl Bucket {
     /// The destination of each measurement.
     pub fn route<'a>(&self, view: &CatalogView, sender: &Role, points: &'a Points) -> BTreeMap<&'a str, TableRoute> {
         let measurements: BTreeSet<&str> = points.groups.iter().map(|group| group.table.as_str()).collect();
+        self.route_measurements(view, sender, points.protocol, measurements)
+    }
+
+    pub fn route_measurements<'a>(
+        &self,
+        view: &CatalogView,
+        sender: &Role,
+        protocol: Protocol,
+        measurements: BTreeSet<&'a str>,
+    ) -> BTreeMap<&'a str, TableRoute> {
         let named = self.schema_hint.as_deref().and_then(|hint| named_schema(view, &self.name).or(home_of(hint, view)));
         let home = self.schema.as_deref().or(named.map(|schema| schema.name.as_str())).unwrap_or(PUBLIC);
         let usable =
             |schema, name: &str| view.table_by_name(schema, name).filter(|table| !self.is_foreign(view, table));
         let only_in_public = |name: &str| view.table_by_name(PUBLIC, name).filter(|_| usable(home, name).is_none());
         // 0.1.0 ignored the bucket and made no `_series`. Its senders must go on writing to their tables in `public`.
-        let is_older = |table: &Arc<Table>| !Layout::of(points.protocol, Some(table)).has_series;
+        let is_older = |table: &Arc<Table>| !Layout::of(protocol, Some(table)).has_series;
         let bypassed =
             named.filter(|_| measurements.iter().any(|name| only_in_public(&shortened(name)).is_some_and(is_older)));
         let is_closed = bypassed.is_some_and(|schema| !may_create(view, sender, schema));

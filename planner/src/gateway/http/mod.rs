@@ -1,4 +1,4 @@
-//! The HTTP door: InfluxDB's line protocol and Prometheus remote write. Both decode to `points`.
+//! The HTTP front end: InfluxDB's line protocol and Prometheus remote write, which decode to `points`, and remote read.
 //! Senders repeat a request after a status of 5xx, and discard it after most others.
 
 mod points;
@@ -16,6 +16,7 @@ mod table_copy;
 mod assignments;
 mod merge;
 mod write;
+mod remote_read;
 pub mod probes;
 
 use std::future::ready;
@@ -66,6 +67,7 @@ pub fn routes(series_cache_bytes: usize) -> Router {
         .route("/api/v3/write_lp", lines("auto"))
         .route("/query", post(query).get(query))
         .route("/api/v1/write", post(write_samples))
+        .route("/api/v1/read", post(read_samples))
         .with_state(Arc::new(SeriesCache::new(series_cache_bytes)))
 }
 
@@ -109,6 +111,15 @@ async fn write_samples(
     write(caller, request, wishes, move |body| remote_write::decode(body.into(), table, &cache))
         .await
         .map_err(response_of)
+}
+
+async fn read_samples(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<Response, Response> {
+    let table = parameter(request.uri(), "table").unwrap_or_else(|| SAMPLES_TABLE.to_owned());
+    let bucket =
+        Bucket::new(Protocol::RemoteWrite, &caller.permit.database.name, |name| parameter(request.uri(), name));
+    let body = read_body(&caller, request).await.map_err(response_of)?;
+    let answer = remote_read::answer(caller, bucket, table, &body).await.map_err(response_of)?;
+    Ok(([(CONTENT_TYPE, "application/x-protobuf"), (CONTENT_ENCODING, "snappy")], answer).into_response())
 }
 
 /// The statement is in the URL or in a form.

@@ -24,8 +24,8 @@ use super::series_cache::SeriesCache;
 /// The column with the labels of a series.
 pub const LABELS: &str = "labels";
 /// The NaN by which Prometheus marks the end of a series. It is stored as NULL, so that aggregates ignore it.
-const STALE_BITS: u64 = 0x7ff0_0000_0000_0002;
-const NAME_LABEL: &str = "__name__";
+pub const STALE_BITS: u64 = 0x7ff0_0000_0000_0002;
+pub const NAME_LABEL: &str = "__name__";
 /// Size of a request's rows, in which each sample repeats its labels.
 const ROWS_BYTES_MAX: usize = 128 << 20;
 /// Size of a row without its strings.

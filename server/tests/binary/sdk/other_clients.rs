@@ -2,10 +2,15 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::access::guarded_node;
 use super::{start, url, wait_for};
-use crate::common::{Port, run};
+use crate::common::{PATIENCE, Port, run};
 
 /// Runs a file of unit tests against a node at which `app` needs its password.
 async fn check(file: &str) {
@@ -62,13 +67,7 @@ async fn prometheus_writes_each_sample_once() {
         "remote_write": [queue("first"), queue("second")],
     });
     std::fs::write(folder.path().join("prometheus.yml"), configuration.to_string()).unwrap();
-    let _prometheus = tokio::process::Command::new("prometheus")
-        .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address", &port.address()])
-        .arg("--log.level=warn")
-        .current_dir(folder.path())
-        .kill_on_drop(true)
-        .spawn()
-        .expect("Prometheus is installed by the set-up of README.md");
+    let _prometheus = spawn_prometheus(folder.path(), &port);
     let up = "SELECT labels->>'job', max(value) FROM prometheus \
               WHERE name = 'up' AND time BETWEEN now() - INTERVAL '5 minutes' AND now() GROUP BY 1";
     wait_for(&sql, up, "node|1").await;
@@ -77,4 +76,79 @@ async fn prometheus_writes_each_sample_once() {
     assert_eq!(sql.one(repeated).await, "0");
     assert_eq!(sql.one("SELECT hypertable_name FROM timescaledb_information.hypertables").await, "prometheus");
     node.assert_no_panic();
+}
+
+/// The series of an instant query at second 100, each as its labels and its samples, or the warning of a failed read.
+async fn ask_prometheus(port: &Port, query: &str) -> Option<String> {
+    let query: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
+    let mut stream = TcpStream::connect(port.address()).await.ok()?;
+    stream.write_all(format!("GET /api/v1/query?time=100&query={query} HTTP/1.0\r\n\r\n").as_bytes()).await.ok()?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.ok()?;
+    let answer: Value = serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()?;
+    let show = |series: &Value| {
+        let labels = series["metric"].as_object().unwrap().values().map(|value| value.as_str().unwrap());
+        let mut labels: Vec<_> = labels.collect();
+        labels.sort_unstable();
+        format!("{} {}", labels.join(","), series.get("values").unwrap_or(&series["value"][1])).replace('"', "")
+    };
+    let mut found: Vec<_> = answer["data"]["result"].as_array()?.iter().map(show).collect();
+    found.sort();
+    found.extend(answer.get("warnings").map(Value::to_string));
+    Some(found.join("; "))
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs Prometheus"]
+async fn prometheus_reads_the_samples_that_its_matchers_and_policies_select() {
+    let (node, sql, _) = start().await;
+    let (folder, port) = (tempfile::tempdir().unwrap(), Port::take());
+    let url = format!("{}/api/v1/read", url(&node));
+    let reader = serde_json::json!({ "url": url, "read_recent": true, "basic_auth": { "username": "reader" } });
+    std::fs::write(folder.path().join("prometheus.yml"), serde_json::json!({ "remote_read": [reader] }).to_string())
+        .unwrap();
+    sql.run("CREATE USER reader").await;
+    let _prometheus = spawn_prometheus(folder.path(), &port);
+    let deadline = Instant::now() + PATIENCE;
+    while ask_prometheus(&port, "up").await.is_none() {
+        assert!(Instant::now() < deadline, "Prometheus does not answer");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert_eq!(ask_prometheus(&port, "up").await.unwrap(), "");
+    sql.run(
+        r#"CREATE TABLE prometheus (time timestamptz, name text, labels jsonb, value float8) WITH (tsdb.hypertable);
+        INSERT INTO prometheus SELECT to_timestamp(second), name, labels::jsonb, value::float8 FROM (VALUES
+            (100, 'up', '{"job": "api", "zone": "a"}', '2'), (90, 'up', '{"job": "api", "zone": "a"}', '1'),
+            (100.001, 'up', '{"job": "api", "zone": "a"}', '9'), (95, 'up', '{"job": "apis"}', '-0'),
+            (95, 'up', '{"job": "x'' OR ''1''=''1"}', 'NaN'), (95, 'load', '{"job": "api", "n": 7, "e": ""}', '5'),
+            (80, 'up', '{"job": "gone"}', '1'), (90, 'up', '{"job": "gone"}', NULL), (95, 'up', '{"job": "secret"}', '1')
+        ) AS given (second, name, labels, value)"#,
+    )
+    .await;
+    assert!(ask_prometheus(&port, "up").await.unwrap().contains("403"));
+    sql.run("GRANT SELECT ON prometheus TO reader; ALTER TABLE prometheus ENABLE ROW LEVEL SECURITY").await;
+    sql.run("CREATE POLICY open ON prometheus USING (labels ->> 'job' <> 'secret')").await;
+    for (query, expected) in [
+        ("up", "a,api,up 2; apis,up -0; up,x' OR '1'='1 NaN"),
+        ("up{job='api'}[1m]", "a,api,up [[90,1],[100,2]]"),
+        (r#"up{job="x' OR '1'='1"}"#, "up,x' OR '1'='1 NaN"),
+        ("up{zone!='a', job!~'x.*'}", "apis,up -0"),
+        ("up{zone='', job=~'(?i)AP\\\\pL+'}", "apis,up -0"),
+        ("{__name__=~'up|load', job=~'api', zone=~'a|'}", "7,api,load 5; a,api,up 2"),
+        ("up{job=~'none'}", ""),
+        ("sum(count_over_time({job='gone'}[1m]))", " 1"),
+    ] {
+        assert_eq!(ask_prometheus(&port, query).await.unwrap(), expected, "{query}");
+    }
+    node.assert_no_panic();
+}
+
+fn spawn_prometheus(directory: &Path, port: &Port) -> tokio::process::Child {
+    tokio::process::Command::new("prometheus")
+        .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address", &port.address()])
+        .arg("--log.level=warn")
+        .current_dir(directory)
+        .kill_on_drop(true)
+        .spawn()
+        .expect("Prometheus is installed by the set-up of README.md")
 }
