@@ -92,37 +92,115 @@ const NAMES: &str = "abbrev abs acldefault aclexplode acos acosd acosh age area 
     xml_is_well_formed_content xml_is_well_formed_document xmlagg xmlcomment xmlexists xmlvalidate xpath \
     xpath_exists";
 
-/// Functions of pgcrypto that need ciphers.
-const OF_PGCRYPTO: &str = "armor crypt dearmor decrypt decrypt_iv encrypt encrypt_iv gen_salt pgp_armor_headers \
-    pgp_key_id pgp_pub_decrypt pgp_pub_decrypt_bytea pgp_pub_encrypt pgp_pub_encrypt_bytea pgp_sym_decrypt \
-    pgp_sym_decrypt_bytea pgp_sym_encrypt pgp_sym_encrypt_bytea";
+/// A feature that Meridian lacks wholly or in part. Each list has names with spaces between them.
+struct MissingFeature {
+    name: &'static str,
+    extensions: &'static str,
+    functions: &'static str,
+    types: &'static str,
+    /// The hint that says what to use instead.
+    instead: &'static str,
+}
 
-/// The error for a function that Meridian lacks; `None` if PostgreSQL and TimescaleDB lack it too.
-pub fn is_missing(name: &str) -> Option<SqlError> {
-    if OF_PGCRYPTO.split(' ').any(|known| known == name) {
-        let hint = "Of pgcrypto, Meridian has digest, hmac, gen_random_bytes and gen_random_uuid.";
-        return Some(SqlError::unsupported(format!("function {name} of pgcrypto is not supported")).with_hint(hint));
+const FEATURES: [MissingFeature; 6] = [
+    MissingFeature {
+        name: "pgcrypto",
+        extensions: "",
+        functions: "armor crypt dearmor decrypt decrypt_iv encrypt encrypt_iv gen_salt pgp_armor_headers pgp_key_id \
+            pgp_pub_decrypt pgp_pub_decrypt_bytea pgp_pub_encrypt pgp_pub_encrypt_bytea pgp_sym_decrypt \
+            pgp_sym_decrypt_bytea pgp_sym_encrypt pgp_sym_encrypt_bytea",
+        types: "",
+        instead: "Of pgcrypto, Meridian has digest, hmac, gen_random_bytes and gen_random_uuid.",
+    },
+    MissingFeature {
+        name: "pg_trgm",
+        extensions: "",
+        functions: "set_limit show_limit show_trgm similarity similarity_dist similarity_op strict_word_similarity \
+            strict_word_similarity_op word_similarity word_similarity_op",
+        types: "gtrgm",
+        instead: "Of pg_trgm, Meridian accepts only the indexes. Search with LIKE, ILIKE or a regular expression.",
+    },
+    MissingFeature {
+        name: "btree_gist",
+        extensions: "",
+        functions: "cash_dist date_dist float4_dist float8_dist int2_dist int4_dist int8_dist interval_dist oid_dist \
+            time_dist ts_dist tstz_dist",
+        types: "",
+        instead: "Of btree_gist, Meridian accepts only the indexes. For a distance, subtract the two values.",
+    },
+    MissingFeature {
+        name: "PostGIS",
+        extensions: "postgis postgis_raster postgis_sfcgal postgis_tiger_geocoder postgis_topology",
+        functions: "addgeometrycolumn postgis_full_version postgis_lib_version postgis_version st_area st_asbinary \
+            st_asgeojson st_astext st_buffer st_contains st_distance st_dwithin st_geogfromtext st_geomfromgeojson \
+            st_geomfromtext st_intersects st_makeline st_makepoint st_point st_setsrid st_transform st_within st_x st_y",
+        types: "box2d box3d geography geometry raster",
+        instead: "Store coordinates in columns of double precision, or shapes as GeoJSON in jsonb.",
+    },
+    MissingFeature {
+        name: "ltree",
+        extensions: "ltree",
+        functions: "lca ltree2text nlevel subltree subpath text2ltree",
+        types: "lquery ltree ltxtquery",
+        instead: "Store a path as text or text[], and find its descendants with starts_with or @>.",
+    },
+    MissingFeature {
+        name: "text search",
+        extensions: "dict_int dict_xsyn",
+        functions: "array_to_tsvector get_current_ts_config json_to_tsvector jsonb_to_tsvector numnode \
+            phraseto_tsquery plainto_tsquery querytree setweight to_tsquery to_tsvector ts_debug ts_delete ts_filter \
+            ts_headline ts_lexize ts_parse ts_rank ts_rank_cd ts_rewrite ts_stat ts_token_type tsvector_to_array \
+            websearch_to_tsquery",
+        types: "tsquery tsvector",
+        instead: "Search with LIKE, ILIKE or a regular expression.",
+    },
+];
+
+/// Types of PostgreSQL 15 that no value can have here.
+const TYPES: &str = "bit box circle jsonpath line lseg macaddr macaddr8 money path pg_lsn point polygon varbit xml";
+
+impl MissingFeature {
+    fn error(&self, kind: &str, name: &str) -> SqlError {
+        SqlError::unsupported(format!("{kind} {name} of {} is not supported", self.name)).with_hint(self.instead)
     }
-    NAMES.split(' ').any(|known| known == name).then(|| {
+}
+
+/// The error for a function that Meridian lacks; `None` if PostgreSQL and its usual extensions lack it too.
+pub fn is_missing(name: &str) -> Option<SqlError> {
+    if let Some(feature) = FEATURES.iter().find(|feature| lists(feature.functions, name)) {
+        return Some(feature.error("function", name));
+    }
+    lists(NAMES, name).then(|| {
         SqlError::unsupported(format!("function {name} is not supported yet"))
             .with_hint("PostgreSQL has this function, Meridian does not. No cast will help.")
     })
 }
 
-/// Types of PostgreSQL 15 that no value can have here.
-const TYPES: &str = "bit box circle datemultirange int4multirange int8multirange jsonpath line lseg macaddr macaddr8 \
-    money nummultirange path pg_lsn point polygon tsmultirange tsquery tstzmultirange tsvector varbit xml";
-
 /// The error for a type that Meridian lacks; `None` if PostgreSQL lacks it too. The name may have a length.
 pub fn missing_type(name: &str) -> Option<SqlError> {
     let name = name.to_ascii_lowercase();
-    let word = name.strip_prefix("pg_catalog.").unwrap_or(&name).split([' ', '(']).next()?;
-    TYPES.split(' ').any(|known| known == word).then(|| SqlError::unsupported(format!("type {word} is not supported")))
+    let bare = name.strip_prefix("pg_catalog.").unwrap_or(&name);
+    let word = bare.split([' ', '(']).next()?;
+    if let Some(feature) = FEATURES.iter().find(|feature| lists(feature.types, word)) {
+        return Some(feature.error("type", word));
+    }
+    lists(TYPES, word).then(|| SqlError::unsupported(format!("type {word} is not supported")))
+}
+
+/// The error of CREATE EXTENSION for an extension that is not built in.
+pub fn missing_extension(name: &str) -> SqlError {
+    let feature = FEATURES.iter().find(|feature| lists(feature.extensions, name));
+    SqlError::unsupported(format!("extension \"{name}\" is not available"))
+        .with_hint(feature.map_or("The view pg_available_extensions lists those that are.", |feature| feature.instead))
 }
 
 pub fn unknown_type(name: &str) -> SqlError {
     let name = name.to_ascii_lowercase();
     SqlError::new(UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.trim_matches('"')))
+}
+
+fn lists(names: &str, name: &str) -> bool {
+    names.split_whitespace().any(|known| known == name)
 }
 
 #[cfg(test)]

@@ -112,7 +112,8 @@ impl StatementCatalog {
             _ if name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog")
                 && (UNSTORED_TYPES.split(' ').any(|of| of == name.name) || missing_type(&name.name).is_some()) =>
             {
-                return Err(SqlError::unsupported(format!("type {} is not supported for columns", name.name)));
+                let error = SqlError::unsupported(format!("type {} is not supported for columns", name.name));
+                return Err(missing_type(&name.name).filter(|missing| missing.hint.is_some()).unwrap_or(error));
             }
             _ => return Err(unknown_type(&name.name)),
         });

@@ -26,6 +26,7 @@ use crate::relation::Relation;
 use crate::routines::function::{Host, described, kernel_of};
 use crate::statement_catalog::StatementCatalog;
 use crate::system::{PG_CATALOG, StatementObjects, is_system_name, system_table};
+use crate::timescale::catalog_tables::{TIMESCALEDB_CATALOG, catalog_view, has_catalog_views};
 use crate::timescale::cluster_views::cluster_view;
 use crate::timescale::information::{TIMESCALEDB_INFORMATION, check_provided, information_table};
 use crate::timescale::{catalog_functions, maintenance};
@@ -63,6 +64,9 @@ impl Relations for StatementCatalog {
         }
         if schema == Some(TIMESCALEDB_INFORMATION) {
             return information_table(self, name);
+        }
+        if schema == Some(TIMESCALEDB_CATALOG) && has_catalog_views(self) {
+            return catalog_view(self, name);
         }
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
         if let Some(Relation::Chunk(table, chunk)) = self.named_chunk(&name) {

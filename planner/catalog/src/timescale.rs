@@ -8,5 +8,6 @@ mod backup_views;
 mod load_views;
 pub(crate) mod cluster_views;
 mod settings_views;
+pub(crate) mod catalog_tables;
 pub(crate) mod information;
 pub(crate) mod maintenance;

@@ -47,7 +47,7 @@ pub const PROCEDURES: [&str; 29] = [
 ];
 
 /// The functions and procedures of the schema `timescaledb_experimental`.
-const EXPERIMENTAL: [&str; 10] = [
+const EXPERIMENTAL: [&str; 11] = [
     "add_policies",
     "allow_new_chunks",
     "alter_policies",
@@ -58,7 +58,12 @@ const EXPERIMENTAL: [&str; 10] = [
     "remove_all_policies",
     "remove_policies",
     "show_policies",
+    "time_bucket_ng",
 ];
+
+/// The functions of the schemas `_timescaledb_functions` and `_timescaledb_internal`, beside the policies.
+const INTERNAL: [&str; 4] =
+    ["ping_data_node", "restart_background_workers", "start_background_workers", "stop_background_workers"];
 
 /// The name under which a procedure is planned. No client can write it.
 pub fn hidden_name(name: &str) -> String {
@@ -85,7 +90,7 @@ pub fn function_name(name: &ObjectName) -> Option<String> {
             let name = folded(name)?;
             let is_there = match schema.as_str() {
                 "_timescaledb_functions" | "_timescaledb_internal" => {
-                    name.starts_with("policy_") || name == "ping_data_node"
+                    name.starts_with("policy_") || INTERNAL.contains(&name.as_str())
                 }
                 "information_schema" => name.starts_with("_pg_"),
                 "timescaledb_experimental" => EXPERIMENTAL.contains(&name.as_str()),

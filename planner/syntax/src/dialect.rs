@@ -269,6 +269,7 @@ impl Dialect for Postgres {
         supports_factorial_operator() -> bool;
         supports_bitwise_shift_operators() -> bool;
         supports_comment_on() -> bool;
+        supports_exclude_constraint() -> bool;
         supports_load_extension() -> bool;
         supports_named_fn_args_with_colon_operator() -> bool;
         supports_empty_projections() -> bool;

@@ -147,7 +147,9 @@ fn custom(name: &str, arguments: &[String]) -> Result<SqlType, SqlError> {
     if folded == "bpchar" && arguments.is_empty() {
         return Ok(SqlType::Text);
     }
-    SqlType::parse(&text).ok_or_else(|| unknown_type(name))
+    // Users' types have no arguments, so a name with some cannot be one of theirs.
+    let missing = || missing_type(folded.rsplit('.').next()?).filter(|_| !arguments.is_empty());
+    SqlType::parse(&text).ok_or_else(|| missing().unwrap_or_else(|| unknown_type(name)))
 }
 
 fn float(precision: ExactNumberInfo) -> Result<SqlType, SqlError> {

@@ -45,6 +45,11 @@ async fn scripts_for_maintenance() {
     run(include_str!("hypertables/scripts.sql")).await;
 }
 
+#[tokio::test]
+async fn extensions_and_internal_names_that_installers_use() {
+    run(include_str!("hypertables/installers.sql")).await;
+}
+
 async fn run(text: &str) {
     let mut cluster = Cluster::start(1, 2);
     let differences = run_script(Judge::Nobody(&cluster.connect().await), text).await;

@@ -14,6 +14,7 @@ use super::{comments, constraints, enums, roles, sequences};
 use super::{databases, domains, extensions};
 use crate::actor::access_list;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
+use crate::timescale::catalog_tables::{TIMESCALEDB_CATALOG, has_catalog_views};
 use crate::timescale::cluster_views::MERIDIAN_INFORMATION;
 
 /// OID of the access method of tables in `pg_am`.
@@ -167,6 +168,7 @@ fn members(catalog: &StatementCatalog) -> Vec<Named> {
     let functions = functions.map(|function| (PG_PROC, function.oid));
     let is_own = |schema: &str| {
         schema_oid(schema).is_some() && (schema.contains("timescaledb") || schema == MERIDIAN_INFORMATION)
+            || schema == TIMESCALEDB_CATALOG && has_catalog_views(catalog)
     };
     let schemas = schemas(catalog)
         .into_iter()

@@ -27,6 +27,9 @@ use crate::actor::{access_list, role_name};
 use crate::composites::base_type;
 use crate::relation::INTERNAL;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
+use crate::timescale::catalog_tables::{
+    CATALOG_SCHEMA_OID, CATALOG_VIEW_OID, CATALOG_VIEWS, TIMESCALEDB_CATALOG, has_catalog_views,
+};
 use crate::timescale::cluster_views::{CLUSTER_VIEWS, MERIDIAN_INFORMATION, TIMESCALEDB_EXPERIMENTAL};
 use crate::timescale::information::{INFORMATION_VIEWS, TIMESCALEDB_INFORMATION};
 
@@ -171,7 +174,8 @@ pub(super) fn schema_oid(name: &str) -> Option<u32> {
 /// All schemas, users' own included.
 pub(super) fn schemas(catalog: &StatementCatalog) -> Vec<(u32, String)> {
     let own = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::Schema));
-    let built_in = SCHEMAS.iter().map(|(oid, name)| (*oid, (*name).to_owned()));
+    let of_timescaledb = has_catalog_views(catalog).then_some((CATALOG_SCHEMA_OID, TIMESCALEDB_CATALOG));
+    let built_in = SCHEMAS.into_iter().chain(of_timescaledb).map(|(oid, name)| (oid, name.to_owned()));
     let temporary = catalog.overlay.temporary.iter().filter_map(|name| Some((workspace_of(name)?, name.clone())));
     built_in.chain(temporary).chain(own.map(|schema| (schema.oid, schema.name.clone()))).collect()
 }
@@ -225,6 +229,8 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
         Some(RelationRow { options: aggregate.map(|aggregate| aggregate.options()).or(of_view), ..row })
     }));
     let views = (INFORMATION_VIEW_OID..).zip(INFORMATION_VIEWS).map(|(oid, view)| (oid, TIMESCALEDB_INFORMATION, view));
+    let of_timescaledb = (CATALOG_VIEW_OID..).zip(CATALOG_VIEWS).map(|(oid, view)| (oid, TIMESCALEDB_CATALOG, view));
+    let views = views.chain(has_catalog_views(catalog).then_some(of_timescaledb).into_iter().flatten());
     for (oid, namespace, view) in views.chain(CLUSTER_VIEWS.map(|view| (view.oid, view.schema, view.name))) {
         let Some(provider) = catalog.find(Some(namespace), view) else { continue };
         let columns = numbered(provider.schema().fields().iter().map(|field| ColumnRow::of_field(field)));

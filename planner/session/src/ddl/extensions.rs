@@ -1,6 +1,7 @@
 //! CREATE and DROP EXTENSION. The functions of all extensions are built in, so these only change a database's list.
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::missing::missing_extension;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_catalog::system::{EXTENSION, is_optional_extension};
@@ -28,7 +29,7 @@ impl DdlExecutor<'_> {
             return self.session.skip_if(true, exists).map(|()| done(tag));
         }
         if !is_optional_extension(name) {
-            return Err(SqlError::unsupported(format!("extension \"{name}\" is not available")));
+            return Err(missing_extension(name));
         }
         self.session.check_may_write(tag)?;
         let catalog = self.session.catalog_now(cancel).await?;

@@ -87,8 +87,12 @@ fn refuse_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
     if table.like.is_some() || table.clone.is_some() {
         return refuse("LIKE behind a column");
     }
-    if table.inherits.is_some() || table.partition_of.is_some() || table.partition_by.is_some() {
-        return refuse("declarative partitioning and inheritance")
+    if table.inherits.is_some() {
+        let hint = "Use create_hypertable to partition by time, LIKE to copy columns, or a view with UNION ALL.";
+        return refuse("inheritance").map_err(|error: SqlError| error.with_hint(hint));
+    }
+    if table.partition_of.is_some() || table.partition_by.is_some() {
+        return refuse("declarative partitioning")
             .map_err(|error: SqlError| error.with_hint("Use create_hypertable to partition by time."));
     }
     if table.external || table.or_replace || table.on_commit.is_some() {
