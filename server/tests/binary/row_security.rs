@@ -1,7 +1,5 @@
 //! Row-level security where PostgreSQL is no oracle. `scenarios/row_security.sql` has the rules that both share.
 
-// covers function: row_security_active
-
 use crate::buckets::{post, write};
 use crate::common::{Cluster, Judge, Node, RawClient, Sql, run_script, snapshot, sqlstate_of};
 use crate::view_security::{QUERIES, load};

@@ -1,4 +1,5 @@
 -- Row-level security: which policies hold for which command and role, and how they follow DDL.
+-- covers function: row_security_active
 CREATE ROLE rls_ann; CREATE ROLE rls_bob; CREATE ROLE rls_owner; CREATE ROLE rls_all BYPASSRLS;
 CREATE ROLE rls_staff ROLE rls_bob; GRANT ALL ON SCHEMA s TO PUBLIC;
 SET ROLE rls_owner;
