@@ -516,6 +516,10 @@ impl Group {
             return Err(Refusal::Protocol(format!("this is node {}, not {}", self.node(), envelope.target)));
         }
         self.judge(&envelope)?;
+        if request.kind == messages::ADDRESS {
+            self.0.book.set(envelope.sender, &envelope.address);
+            return Ok(wire::RaftResponse::default());
+        }
         if request.kind == messages::INVITATION {
             self.take_over(messages::decode_invitation(&request.body)?).await?;
             return Ok(wire::RaftResponse::default());

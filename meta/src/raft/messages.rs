@@ -18,6 +18,8 @@ pub(super) const APPEND: u32 = 1;
 pub(super) const VOTE: u32 = 2;
 pub(super) const SNAPSHOT: u32 = 3;
 pub(super) const INVITATION: u32 = 4;
+/// Only an envelope, from which a leader learns the sender's address. It goes to no release before 0.3.0.
+pub(super) const ADDRESS: u32 = 5;
 
 #[derive(Clone, PartialEq, Message)]
 struct IdMessage {
@@ -228,6 +230,10 @@ pub(super) fn encode_vote(envelope: EnvelopeMessage, request: &VoteRequest<u64>,
         last: request.last_log_id.as_ref().map(id_message),
     }
     .encode_to_vec()
+}
+
+pub(super) fn encode_address(envelope: EnvelopeMessage) -> Vec<u8> {
+    AnyMessage { envelope: Some(envelope) }.encode_to_vec()
 }
 
 pub(super) fn encode_invitation(envelope: EnvelopeMessage, term: u64) -> Vec<u8> {

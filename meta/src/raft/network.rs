@@ -107,6 +107,11 @@ impl Peer {
         self.send(messages::INVITATION, messages::encode_invitation(self.envelope(), term), timeout).await.map(drop)
     }
 
+    /// Tells the member where this one can be reached.
+    pub(super) async fn send_address(&self, timeout: Duration) -> Result<(), tonic::Status> {
+        self.send(messages::ADDRESS, messages::encode_address(self.envelope()), timeout).await.map(drop)
+    }
+
     async fn send(&self, kind: u32, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, tonic::Status> {
         let address = self.network.book.get(self.node).unwrap_or_else(|| self.address.clone());
         let mut client = WireClient::new(self.network.channels.node_channel(NodeId(self.node), &address))

@@ -39,6 +39,8 @@ impl Group {
     async fn leads_quorum(&self, voter: NodeId) -> bool {
         let Some(address) = self.address_of(voter) else { return false };
         let mut client = WireClient::new(self.0.network.channels.node_channel(voter, &address));
-        client.status(wire::StatusRequest::default()).await.is_ok_and(|status| status.get_ref().has_quorum)
+        let leads = client.status(wire::StatusRequest::default()).await.is_ok_and(|status| status.get_ref().has_quorum);
+        // This member may have moved, and no request for a vote will tell the leader.
+        leads && self.0.network.peer(voter.0, address).send_address(self.intervals().election_max).await.is_ok()
     }
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Node, NodeSpec, meridian, run, snapshot};
+use crate::common::{Cluster, Node, NodeSpec, meridian, run, snapshot, until};
 
 /// A copy of a folder, beside it.
 fn copy(folder: &Path, name: &str) -> PathBuf {
@@ -142,6 +142,20 @@ async fn the_older_process_of_a_node_ends_when_it_hears_of_the_newer_one() {
     sql.run("INSERT INTO t VALUES (1)").await;
     assert_eq!(sql.one("SELECT count(*) FROM t").await, "1");
     cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_former_leader_that_returns_at_another_address_is_found_by_its_successor() {
+    let mut cluster = Cluster::start(3, 1);
+    cluster.wait_voters(3);
+    let leader = cluster.leader();
+    cluster.access[leader].kill();
+    let other = &cluster.access[(leader + 1) % 3];
+    until("another voter leads", || other.log().matches("the meta group has a leader").count() > 1).await;
+    let mut moved = stray(copy(cluster.access[leader].folder(), "moved"), cluster.access[leader].name());
+    moved.run();
+    moved.wait_ready();
+    assert_eq!(moved.connect().await.one("SELECT 1").await, "1");
 }
 
 #[tokio::test]
