@@ -4,6 +4,8 @@ import sys
 
 import pyarrow as pa
 
+from ._json import with_json
+
 BATCH_ROWS_MAX = 65_536
 BATCH_BYTES_MAX = 8 << 20
 # A slice of views or of a dictionary would be sent with all values that it shares with other slices.
@@ -32,14 +34,18 @@ def batches_of(data):
 def _reader(data):
     pandas = sys.modules.get("pandas")
     if pandas and isinstance(data, pandas.DataFrame):
+        data = data.copy(deep=False)
+        for position, (_, values) in enumerate(data.items()):
+            if (converted := with_json(values)) is not values:
+                data.isetitem(position, converted)
         # A named index, such as the time, is a column.
         data = pa.Table.from_pandas(data, preserve_index=all(name is not None for name in data.index.names))
     elif isinstance(data, list):
         # pyarrow would drop the keys that the first row lacks.
         names = dict.fromkeys(name for row in data for name in row)
-        data = pa.table({name: [row.get(name) for row in data] for name in names})
+        data = pa.table({name: with_json([row.get(name) for row in data]) for name in names})
     elif isinstance(data, dict):
-        data = pa.table(data)
+        data = pa.table({name: with_json(values) for name, values in data.items()})
     return pa.RecordBatchReader.from_stream(data)
 
 

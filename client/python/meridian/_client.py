@@ -11,6 +11,7 @@ import pyarrow as pa
 from ._batches import batches_of, decode, encode
 from ._endpoints import OUTCOME_UNKNOWN, Endpoints, Error, error_of_call, error_of_report
 from ._frames import with_index_columns
+from ._json import with_json
 from .v1 import database_pb2 as v1
 
 
@@ -51,7 +52,7 @@ class Client:
 
     def query(self, sql, *parameters):
         """Runs SQL with values for $1, $2, ..., and returns the `Rows` of its last statement."""
-        columns = {f"${number}": [value] for number, value in enumerate(parameters, 1)}
+        columns = {f"${number}": with_json([value]) for number, value in enumerate(parameters, 1)}
         request = v1.QueryRequest(sql=sql, parameters=encode(pa.table(columns)) if columns else b"")
         return Rows(*self._endpoints.query(request))
 

@@ -64,6 +64,19 @@ class Package(unittest.TestCase):
         self.assertEqual(client.query("SELECT avg(level) FROM frames").to_pandas().iloc[0, 0], Decimal(1))
         self.assertEqual(client.query("SELECT v FROM frames WHERE false").to_pandas().shape, (0, 1))
 
+    def test_dicts_are_json(self):
+        client.execute("CREATE TABLE documents (n int, body jsonb)")
+        bodies = [{"a": 1}, {"b": ["ü", {"c": None}]}, None]
+        columns = {"n": [1, 2, 3], "body": bodies}
+        frame = pd.DataFrame(columns)
+        for data in [columns, frame, frame.to_dict("records")]:
+            client.write("documents", data)
+        read = client.query("SELECT body::text, count(*) FROM documents GROUP BY n, 1 ORDER BY n").to_arrow()
+        self.assertEqual(read[0].to_pylist(), ['{"a": 1}', '{"b": ["ü", {"c": null}]}', None])
+        self.assertEqual((read[1].to_pylist(), list(frame["body"])), ([3, 3, 3], bodies))
+        self.assertEqual(one("SELECT count(*) FROM documents WHERE body = $1", {"a": 1}), 3)
+        self.assertRegex(meridian.__version__, r"^\d+\.\d+\.\d+$")
+
     def test_parameters_keep_their_values(self):
         now = datetime.datetime.now(datetime.timezone.utc)
         for value in [1, 1.5, "ü'", True, None, b"\0", [1, 2], now, now.date(), now.time()]:
