@@ -9,6 +9,7 @@ mod literals;
 mod domains;
 mod type_names;
 mod ignored_clauses;
+mod similar_columns;
 mod names;
 mod system_columns;
 mod variables;

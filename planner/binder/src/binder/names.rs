@@ -52,10 +52,14 @@ impl Binder<'_> {
             return Ok(value);
         }
         self.check_no_ctid(Some(found), column)?;
-        let missing = || {
-            SqlError::new(UNDEFINED_COLUMN, format!("column {}.{column} does not exist", relation[relation.len() - 1]))
-        };
-        if column == TABLE_OID { self.table_oid(found)?.ok_or_else(missing) } else { Err(missing()) }
+        if column == TABLE_OID
+            && let Some(oid) = self.table_oid(found)?
+        {
+            return Ok(oid);
+        }
+        let table = &relation[relation.len() - 1];
+        let error = SqlError::new(UNDEFINED_COLUMN, format!("column {table}.{column} does not exist"));
+        Err(self.with_similar_columns(error, Some(table), column))
     }
 
     fn bare_name(&mut self, name: &str) -> Result<Expr> {
@@ -101,7 +105,7 @@ impl Binder<'_> {
                 "There is a column named \"{name}\" in table \"{table}\", but it cannot be referenced from this part \
                  of the query."
             )),
-            None => error,
+            None => self.with_similar_columns(error, None, name),
         }
     }
 
