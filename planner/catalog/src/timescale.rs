@@ -6,6 +6,7 @@ mod chunk_rows;
 pub mod catalog_functions;
 mod backup_views;
 mod load_views;
+mod watermarks;
 pub(crate) mod cluster_views;
 mod settings_views;
 pub(crate) mod catalog_tables;

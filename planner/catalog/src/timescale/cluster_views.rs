@@ -20,6 +20,7 @@ use super::backup_views::{backup_columns, backup_rows, progress_columns, progres
 use super::catalog_functions::{policy_columns, policy_rows};
 use super::chunk_rows::{data_nodes_of, node_name};
 use super::load_views;
+use super::watermarks::{watermark_columns, watermark_rows};
 use crate::relation::{INTERNAL, chunk_name};
 use crate::statement_catalog::StatementCatalog;
 use crate::virtual_table::{ReadRows, Row, VirtualTable, count, optional_time, text, texts};
@@ -39,7 +40,7 @@ pub(crate) struct ClusterView {
     rows: fn(StatementCatalog) -> ReadRows,
 }
 
-pub(crate) const CLUSTER_VIEWS: [ClusterView; 16] = [
+pub(crate) const CLUSTER_VIEWS: [ClusterView; 17] = [
     ClusterView {
         oid: 15_969,
         schema: TIMESCALEDB_EXPERIMENTAL,
@@ -153,6 +154,13 @@ pub(crate) const CLUSTER_VIEWS: [ClusterView; 16] = [
         name: "space_key_advice",
         columns: advice_columns,
         rows: |catalog| advice_rows(catalog).boxed(),
+    },
+    ClusterView {
+        oid: 15_989,
+        schema: MERIDIAN_INFORMATION,
+        name: "watermarks",
+        columns: watermark_columns,
+        rows: |catalog| async move { Ok(watermark_rows(&catalog)) }.boxed(),
     },
 ];
 
