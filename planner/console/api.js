@@ -10,6 +10,17 @@
  * @property {string | null} tag The command tag of a statement without rows.
  * @property {string[]} notices
  */
+/**
+ * @typedef {object} Preview
+ * @property {string} table As SQL names it.
+ * @property {string | null} create The statement for a table that does not exist yet.
+ * @property {string} format
+ * @property {number} rowCount
+ * @property {string | null} time The time column of a new hypertable.
+ * @property {string[]} notes
+ * @property {{ name: string, quoted: string, type: string }[]} columns
+ * @property {(string | null)[][]} rows The first ones.
+ */
 /** @typedef {Record<string, string>} Row A row of a view, in which NULL is the empty text. */
 
 /** Time after which a view counts as failed. A node without a quorum says so sooner. */
@@ -26,6 +37,9 @@ export class SqlError extends Error {
 /** @type {Login} */
 let login = { role: "", password: "", database: "" };
 
+/** What the role may see of other roles. */
+export const rights = { isSuperuser: false, seesStatements: false };
+
 /** @param {Partial<Login>} changes */
 export function setLogin(changes) {
   login = { ...login, ...changes };
@@ -36,16 +50,38 @@ export function setLogin(changes) {
  * @param {{ signal?: AbortSignal, database?: string }} [options]
  * @returns {Promise<Result>}
  */
-export async function send(request, { signal, database = login.database } = {}) {
+export function send(request, { signal, database = login.database } = {}) {
+  return post(`sql?${new URLSearchParams({ database })}`, "application/json", JSON.stringify(request), signal);
+}
+
+/**
+ * Previews or loads a file.
+ * @param {File} file
+ * @param {string[][]} options Names and values.
+ * @param {AbortSignal} signal
+ * @returns {Promise<Preview>}
+ */
+export function upload(file, options, signal) {
+  const query = new URLSearchParams([["database", login.database], ["file", file.name], ...options]);
+  return post(`load?${query}`, "application/octet-stream", file, signal);
+}
+
+/**
+ * @param {string} url
+ * @param {string} type
+ * @param {BodyInit} content
+ * @param {AbortSignal} [signal]
+ */
+async function post(url, type, content, signal) {
   const pair = new TextEncoder().encode(`${login.role}:${login.password}`);
-  const headers = { "content-type": "application/json", authorization: `Basic ${btoa(String.fromCodePoint(...pair))}` };
+  const headers = { "content-type": type, authorization: `Basic ${btoa(String.fromCodePoint(...pair))}` };
   let response, body;
   try {
-    const url = `sql?${new URLSearchParams({ database })}`;
-    response = await fetch(url, { method: "POST", headers, body: JSON.stringify(request), signal });
+    response = await fetch(url, { method: "POST", headers, body: content, signal });
     body = await response.json();
   } catch {
-    throw new SqlError({ message: "This access node does not answer." });
+    const hint = content instanceof File ? "Or the file cannot be read: choose it again if it has changed." : undefined;
+    throw new SqlError({ message: "This access node does not answer.", hint });
   }
   if (!response.ok) throw new SqlError(body);
   return body;

@@ -117,6 +117,11 @@ export function lineChart(series, { label, height, format, startsAtZero = false 
       image.append(svg("text", { x: x(ms), y: height - 6, "text-anchor": "middle" }, text));
     }
     image.append(...series.map((one, at) => svg("path", { class: `line series-${at}`, d: path(one.points, x, y) })));
+    for (const [at, one] of series.entries()) {
+      for (const [ms, value] of one.points.filter(isAlone)) {
+        image.append(svg("circle", { class: `dot series-${at}`, cx: x(ms), cy: y(value), r: 3 }));
+      }
+    }
     image.addEventListener("pointermove", (event) => {
       const share = (event.clientX - image.getBoundingClientRect().left - MARGIN.left) / (right - MARGIN.left);
       const aim = start + share * (end - start);
@@ -143,6 +148,15 @@ export function extent(numbers) {
 }
 
 /**
+ * Whether no line reaches a point.
+ * @param {Point} point
+ * @param {number} at
+ * @param {Point[]} points
+ */
+const isAlone = ([, value], at, points) =>
+  Number.isFinite(value) && !Number.isFinite(points[at - 1]?.[1]) && !Number.isFinite(points[at + 1]?.[1]);
+
+/**
  * @param {Point[]} points
  * @param {(ms: number) => number} x
  * @param {(value: number) => number} y
@@ -151,8 +165,7 @@ function path(points, x, y) {
   const steps = points.map(([ms, value], at) => {
     if (!Number.isFinite(value)) return "";
     const place = `${x(ms).toFixed(1)} ${y(value).toFixed(1)}`;
-    // A step of no length shows a point without neighbours as a dot.
-    return Number.isFinite(points[at - 1]?.[1]) ? `L${place}` : `M${place}h0`;
+    return Number.isFinite(points[at - 1]?.[1]) ? `L${place}` : `M${place}`;
   });
   return steps.join("");
 }

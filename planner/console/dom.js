@@ -66,7 +66,7 @@ export function meter(share, text, tone = "plain") {
 /**
  * @template T
  * @param {T[]} rows
- * @param {[title: string, cell: (row: T) => Child, className?: string][]} columns
+ * @param {[title: Child, cell: (row: T) => Child, className?: string][]} columns
  */
 export function table(rows, columns) {
   const head = h("tr", "", ...columns.map(([title, , className]) => h("th", className ?? "", title)));

@@ -1,9 +1,11 @@
-// The SQL editor: the schema beside it, and the result as a table, a chart and a download.
+// The SQL editor: the schema and the history beside it, and the result as a table, a chart and a download.
 
 import { SqlError, send, view } from "./api.js";
 import { SERIES_MAX, lineChart } from "./chart.js";
 import { card, empty, h, muted, present, problem, table } from "./dom.js";
-import { NUMBER_TYPES, TIME_TYPES, counted, csv, duration, number, time } from "./format.js";
+import { NUMBER_TYPES, TIME_TYPES, counted, csv, duration, number, shortType, time } from "./format.js";
+import { createHistory } from "./history.js";
+import { createInput } from "./input.js";
 
 /** @import { Result, Row } from "./api.js" */
 /** @import { Series } from "./chart.js" */
@@ -15,35 +17,40 @@ const VALUE = new Intl.NumberFormat("en", { notation: "compact", maximumSignific
 
 /**
  * The editor of one login. Its text, its result and a running statement outlast a visit to another page.
- * @returns {Page}
+ * @param {string} role
+ * @returns {{ page: Page, open: (sql: string) => void }} `open` replaces the text, and runs it.
  */
-export function createEditor() {
-  const text = h("textarea", { spellcheck: false, ariaLabel: "SQL", placeholder: "SELECT now()" });
+export function createEditor(role) {
+  const history = createHistory(role, (sql) => input.replace(sql));
+  const input = createInput(history.draft, { onChange: history.saveDraft, onRun: () => running || void run() });
   const button = h("button", "primary", "Run");
   const [output, schema] = [h("div", "stack"), h("div", "tree")];
   /** @type {AbortController | undefined} */
   let running;
+  let shownSchema = "";
 
-  /** @param {string} piece */
-  const insert = (piece) => {
-    text.setRangeText(piece, text.selectionStart, text.selectionEnd, "end");
-    text.focus();
+  const loadSchema = async () => {
+    try {
+      const rows = await view("schema");
+      // A new tree would close the open branches.
+      if (shownSchema === (shownSchema = JSON.stringify(rows))) return;
+      schema.replaceChildren(...tree(rows, input.insert));
+      input.setSchema(rows);
+    } catch (error) {
+      shownSchema = "";
+      schema.replaceChildren(problem(error));
+    }
   };
-  const loadSchema = () =>
-    view("schema").then(
-      (rows) => schema.replaceChildren(...tree(rows, insert)),
-      (error) => schema.replaceChildren(problem(error)),
-    );
   const run = async () => {
-    const hasSelection = text.selectionEnd > text.selectionStart;
-    const offset = hasSelection ? text.selectionStart : 0;
-    const sql = text.value.slice(offset, hasSelection ? text.selectionEnd : undefined);
+    const { sql, offset } = input.chosen();
     const [{ signal }, started] = [(running = new AbortController()), performance.now()];
     button.textContent = "Cancel";
+    history.add(sql);
     try {
       const result = await send({ sql }, { signal });
       output.replaceChildren(...present(show(result, performance.now() - started)));
-      if (result.tag) void loadSchema();
+      // Any statement may have changed the schema, also a SELECT through its functions.
+      void loadSchema();
     } catch (error) {
       const canceled = new SqlError({
         message: "Canceled.",
@@ -51,31 +58,35 @@ export function createEditor() {
       });
       output.replaceChildren(problem(signal.aborted ? canceled : error));
       const position = error instanceof SqlError && error.fields.position;
-      if (position) {
-        // The server counts characters, and the text area counts UTF-16 units.
-        const at =
+      // The server counts characters, and the input counts UTF-16 units.
+      if (position)
+        input.pointAt(
           offset +
-          Array.from(sql)
-            .slice(0, position - 1)
-            .join("").length;
-        text.setSelectionRange(at, at);
-        text.focus();
-      }
+            Array.from(sql)
+              .slice(0, position - 1)
+              .join("").length,
+        );
     }
     [running, button.textContent] = [undefined, "Run"];
   };
   button.addEventListener("click", () => (running ? running.abort() : run()));
-  text.addEventListener("keydown", (event) => {
-    if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
-    event.preventDefault();
-    if (!running) void run();
-  });
 
-  const bar = h("div", "bar", button, muted("Ctrl-Enter runs the selection, or all of the text, as one transaction."));
-  const page = h("div", "editor", card("Schema", schema), h("div", "stack", h("section", "card", text, bar), output));
-  return () => {
-    void loadSchema();
-    return [page];
+  const advice = "Ctrl-Enter runs the selection, or all of the text, as one transaction. Tab completes.";
+  const element = h(
+    "div",
+    "editor",
+    h("div", "stack", card("Schema", schema), history.element),
+    h("div", "stack", h("section", "card entry", input.element, h("div", "bar", button, muted(advice))), output),
+  );
+  return {
+    page: () => {
+      void loadSchema();
+      return [element];
+    },
+    open: (sql) => {
+      input.replace(sql);
+      if (!running) void run();
+    },
   };
 }
 
@@ -90,9 +101,7 @@ function tree(relations, insert) {
   const branch = (relation) => {
     /** @type {[name: string, quoted: string, type: string][]} */
     const columns = JSON.parse(relation.columns);
-    const entries = columns.map(([name, quoted, type]) =>
-      entry(quoted, h("span", "", name), muted(type.replace("timestamp with time zone", "timestamptz"))),
-    );
+    const entries = columns.map(([name, quoted, type]) => entry(quoted, h("span", "", name), muted(shortType(type))));
     return h(
       "details",
       "",
@@ -116,10 +125,17 @@ function show(result, ms) {
   const { columns, rows, tag, notices, isCut } = result;
   const told = notices.length > 0 && h("pre", "wrapped", notices.join("\n"));
   if (columns.length === 0) return [told, h("section", "card", empty(`${tag ?? "Nothing"} in ${duration(ms)}`))];
-  const series = seriesOf(result);
+  const all = seriesOf(result);
+  const series = largest(all);
+  const left = `The ${series.length} largest of ${all.length} lines. The table and the download have the others too.`;
   const format = (/** @type {number} */ value) => (Number.isFinite(value) ? VALUE.format(value) : "–");
   const chart =
-    series.length > 0 && card("Chart", lineChart(series, { label: "The result over time", height: 220, format }));
+    series.length > 0 &&
+    card(
+      "Chart",
+      lineChart(series, { label: "The result over time", height: 220, format }),
+      all.length > series.length && h("p", "note", left),
+    );
   const cells = table(
     rows.slice(0, SHOWN_ROWS_MAX),
     columns.map(({ name, type }, at) => [
@@ -156,10 +172,20 @@ function seriesOf({ columns, rows }) {
     ({ row }) => labels.map((at) => row[at] ?? "NULL").join(" "),
   );
   const lines = [...groups].flatMap(([label, own]) => values.map((at) => ({ label, own, at })));
-  return lines.slice(0, SERIES_MAX).map(({ label, own, at }) => ({
+  return lines.map(({ label, own, at }) => ({
     name: label && values.length === 1 ? label : `${label} ${columns[at].name}`,
     points: own.map(({ row, ms }) => [ms, number(row[at] ?? "")]),
   }));
+}
+
+/**
+ * The lines with the largest sums, as many as the chart has colours. Their order stays.
+ * @param {Series[]} all
+ */
+function largest(all) {
+  const sums = all.map(({ points }) => points.reduce((sum, [, value]) => sum + (Math.abs(value) || 0), 0));
+  const kept = [...all.keys()].toSorted((a, b) => sums[b] - sums[a]).slice(0, SERIES_MAX);
+  return all.filter((_, at) => kept.includes(at));
 }
 
 /** @param {Result} result */

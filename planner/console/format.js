@@ -6,6 +6,8 @@
 export const NUMBER_TYPES = new Set([21, 23, 20, 700, 701, 1700]);
 /** The OIDs of date, timestamp and timestamptz. */
 export const TIME_TYPES = new Set([1082, 1114, 1184]);
+/** The OIDs of types in which a leading minus is a sign: those above, interval, json and jsonb. */
+const SIGNED_TYPES = new Set([...NUMBER_TYPES, ...TIME_TYPES, 1186, 114, 3802]);
 
 const SHORT = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 const WHOLE = new Intl.NumberFormat("en");
@@ -23,6 +25,9 @@ export const percent = (share) => (Number.isFinite(share) ? `${Math.round(share 
  * @param {string} noun
  */
 export const counted = (count, noun) => `${WHOLE.format(count)} ${noun}${count === 1 ? "" : "s"}`;
+
+/** @param {string} type */
+export const shortType = (type) => type.replace("timestamp with time zone", "timestamptz");
 
 /** @param {number} count */
 export function bytes(count) {
@@ -80,12 +85,14 @@ export function time(text) {
  */
 export function csv({ columns, rows }) {
   /** @param {string} text */
-  const quoted = (text) => `"${text.replace(/^(?=\s*[=+\-@]|[\t\r\n])/, "'").replaceAll('"', '""')}"`;
+  const quoted = (text) => `"${text.replaceAll('"', '""')}"`;
+  /** @param {string} text */
+  const guarded = (text) => quoted(text.replace(/^(?=\s*[=+\-@]|[\t\r\n])/, "'"));
   /** @type {(value: string | null, at: number) => string} */
-  const field = (value, at) =>
-    value === null || (NUMBER_TYPES.has(columns[at].type) && Number.isFinite(Number(value)))
-      ? (value ?? "")
-      : quoted(value);
-  const lines = [columns.map((column) => quoted(column.name)), ...rows.map((row) => row.map(field))];
+  const field = (value, at) => {
+    if (value === null || NUMBER_TYPES.has(columns[at].type)) return value ?? "";
+    return SIGNED_TYPES.has(columns[at].type) ? quoted(value) : guarded(value);
+  };
+  const lines = [columns.map((column) => guarded(column.name)), ...rows.map((row) => row.map(field))];
   return lines.map((line) => `${line.join(",")}\r\n`).join("");
 }

@@ -1,5 +1,6 @@
 // Hypertables with their sizes, and the map of one table's chunks over time and nodes.
 
+import { aggregates } from "./aggregates.js";
 import { view } from "./api.js";
 import { extent, fitted, timeTicks, valueTicks } from "./chart.js";
 import { card, empty, h, live, meter, muted, svg, table } from "./dom.js";
@@ -32,7 +33,7 @@ export function hypertables(signal) {
   };
   const list = async () => {
     const rows = await view("hypertables");
-    if (rows.length === 0) return [empty("This database has no hypertables.")];
+    if (rows.length === 0) return [empty("This database has no hypertables that you may use.")];
     if (!chosen) choose(rows[0]);
     for (const row of rows.filter((one, at) => at < SIZED_MAX || key(one) === chosen)) {
       // A table with an unavailable chunk has no size, and the others must still be listed.
@@ -83,7 +84,7 @@ export function hypertables(signal) {
       ]),
     ];
   };
-  return [card("Hypertables", live(signal, 10_000, list, "scroll limited")), map];
+  return [card("Hypertables", live(signal, 10_000, list, "scroll limited")), map, aggregates(signal)];
 }
 
 /** @param {Row} hypertable */

@@ -1,7 +1,7 @@
 // Policies and users' jobs, with their last errors.
 
-import { view } from "./api.js";
-import { badge, card, empty, h, live, table } from "./dom.js";
+import { rights, view } from "./api.js";
+import { badge, card, empty, h, live, muted, table } from "./dom.js";
 import { relative } from "./format.js";
 
 /** @import { Row } from "./api.js" */
@@ -26,11 +26,11 @@ const when = (column) => (row) => h("span", { title: row[column] }, relative(row
 
 /** @param {Row[]} rows */
 function list(rows) {
-  if (rows.length === 0) return empty("This database has no jobs.");
+  if (rows.length === 0)
+    return empty(rights.isSuperuser ? "This database has no jobs." : "Your roles have no jobs in this database.");
   return table(rows, [
-    ["Job", (job) => h("b", "", job.application_name)],
-    ["Procedure", (job) => h("code", "", job.proc_name)],
-    ["Hypertable", (job) => job.hypertable_name],
+    ["Job", (job) => h("div", "", h("b", "", job.application_name), h("br", {}), muted(job.proc_name)), "wrap"],
+    ["Hypertable", (job) => job.hypertable_name, "wrap"],
     ["Every", (job) => job.schedule_interval],
     ["State", (job) => job.job_status.toLowerCase()],
     [
@@ -48,7 +48,7 @@ function list(rows) {
 
 /** @param {Row[]} rows */
 function errors(rows) {
-  if (rows.length === 0) return empty("No job has failed.");
+  if (rows.length === 0) return empty(rights.isSuperuser ? "No job has failed." : "No job of your roles has failed.");
   return table(rows, [
     ["Job", (error) => error.job_id],
     ["Procedure", (error) => h("code", "", error.proc_name)],

@@ -1,10 +1,11 @@
 // The login, and the frame around the pages. The URL names only a page, so no link can make the console run SQL.
 
-import { setLogin, view } from "./api.js";
+import { rights, setLogin, view } from "./api.js";
 import { h, muted, present, problem } from "./dom.js";
 import { createEditor } from "./editor.js";
 import { hypertables } from "./hypertables.js";
 import { jobs } from "./jobs.js";
+import { createLoader } from "./load.js";
 import { overview } from "./overview.js";
 import { statements } from "./statements.js";
 
@@ -42,13 +43,20 @@ function showLogin() {
 
 /** @param {Row} me */
 function showFrame(me) {
+  Object.assign(rights, { isSuperuser: me.is_superuser === "t", seesStatements: me.sees_statements === "t" });
+  const editor = createEditor(me.role);
+  const loader = createLoader((sql) => {
+    location.hash = "sql";
+    editor.open(sql);
+  });
   /** @type {[string, Page][]} */
   const pages = [
     ["Overview", overview],
     ["Hypertables", hypertables],
     ["Statements", statements],
     ["Jobs", jobs],
-    ["SQL", createEditor()],
+    ["SQL", editor.page],
+    ["Load", loader.page],
   ];
   const links = pages.map(([title]) => h("a", { href: `#${title.toLowerCase()}` }, title));
   /** @type {string[]} */
@@ -74,9 +82,33 @@ function showFrame(me) {
   const leave = h("button", { onclick: () => location.reload() }, "Log out");
   const account = h("span", "account", muted("Database"), databases, muted("Role"), me.role, leave);
   document.body.replaceChildren(h("header", "top", brand(), h("nav", "", ...links), account), main);
-  databases.addEventListener("change", show);
+  databases.addEventListener("change", () => {
+    show();
+    loader.refresh();
+  });
+  acceptDrops((files) => {
+    location.hash = "load";
+    loader.choose(files);
+  });
   addEventListener("hashchange", show);
   show();
+}
+
+/**
+ * Takes the files that are dropped anywhere on the page, which the browser would otherwise open in its place.
+ * @param {(files: File[]) => void} take
+ */
+function acceptDrops(take) {
+  /** @param {DragEvent} event */
+  const handle = (event) => {
+    if (!event.dataTransfer?.types.includes("Files")) return;
+    event.preventDefault();
+    // The editor would paste the file's contents.
+    event.stopPropagation();
+    document.body.classList.toggle("dropping", event.type === "dragover");
+    if (event.type === "drop") take([...event.dataTransfer.files]);
+  };
+  for (const type of /** @type {const} */ (["dragover", "dragleave", "drop"])) addEventListener(type, handle, true);
 }
 
 showLogin();

@@ -1,6 +1,6 @@
-// The overview: whether a node may be lost, the load of the last hour, the nodes, and repairs.
+// The overview: lost nodes and failing jobs, the load of the last hour, the nodes, and repairs.
 
-import { view } from "./api.js";
+import { rights, view } from "./api.js";
 import { lineChart } from "./chart.js";
 import { badge, card, empty, h, live, meter, muted, table } from "./dom.js";
 import { bytes, counted, duration, number, percent, relative, short, time } from "./format.js";
@@ -32,13 +32,36 @@ export function overview(signal) {
 }
 
 /**
- * @param {string} question
+ * @param {string} title
  * @param {Tone} tone
  * @param {string} answer
  * @param {string} reason
  */
-const tile = (question, tone, answer, reason) =>
-  h("section", `card tile ${tone}`, h("h2", "", question), h("strong", "", answer), h("p", "", reason));
+const tile = (title, tone, answer, reason) =>
+  h("section", `card tile ${tone}`, h("h2", "", title), h("strong", "", answer), h("p", "", reason));
+
+/**
+ * @param {string} one
+ * @param {string} title
+ * @param {number} down
+ * @param {number} all
+ * @param {boolean} survives
+ */
+const nodeTile = (one, title, down, all, survives) =>
+  tile(
+    title,
+    down > 0 ? "bad" : survives ? "good" : "warn",
+    down > 0 ? `${down} of ${all} down` : `${all} up`,
+    `Survives the loss of ${one}: ${survives ? "yes" : "no"}`,
+  );
+
+/** @param {Row} safety */
+function jobTile({ jobs, failing_jobs: failing }) {
+  const whose = rights.isSuperuser ? "this database" : "your roles";
+  return failing === "0"
+    ? tile("Jobs", "good", "None failing", `${counted(Number(jobs), "job")} of ${whose}`)
+    : tile("Jobs", "bad", `${failing} of ${jobs} failing`, "The page Jobs has the errors");
+}
 
 /** @param {Row} safety */
 function verdicts(safety) {
@@ -49,28 +72,18 @@ function verdicts(safety) {
   const chunks = counted(Number(safety.chunks), "chunk");
   const health = `${lacking} lack copies, ${unavailable} unavailable, ${damaged} damaged`;
   const isBroken = unavailable + damaged > 0;
-  const risk = isBroken ? "Some chunks are out of reach already" : "Some chunks have only one live copy";
   return h(
     "div",
     "tiles",
-    tile(
-      "May a data node be lost?",
-      data ? "good" : "warn",
-      data ? "Yes" : "No",
-      data ? "Every chunk has a second live copy" : risk,
-    ),
-    tile(
-      "May an access node be lost?",
-      access ? "good" : "warn",
-      access ? "Yes" : "No",
-      `Voters alive: ${safety.live_voters} of ${safety.voters}`,
-    ),
+    nodeTile("a data node", "Data nodes", Number(safety.data_down), Number(safety.data_nodes), data),
+    nodeTile("an access node", "Access nodes", Number(safety.access_down), Number(safety.access_nodes), access),
     tile(
       "Copies",
       isBroken ? "bad" : lacking > 0 ? "warn" : "good",
       chunks,
       isBroken || lacking > 0 ? health : "All copies are in sync",
     ),
+    jobTile(safety),
     safety.last_backup
       ? tile(
           "Last backup",

@@ -1,15 +1,28 @@
 -- The queries of the console's page, each below its name. They run as the role that has logged in.
+-- The catalogs are open to all roles, so the lists leave out the tables and jobs that the role cannot use.
 
 -- view: whoami
 SELECT current_user AS role, current_database() AS database,
+       current_setting('is_superuser')::bool AS is_superuser, pg_has_role('pg_monitor', 'usage') AS sees_statements,
        (SELECT json_agg(datname ORDER BY datname) FROM pg_database WHERE datallowconn AND NOT datistemplate) AS databases
 
 -- view: safety
-SELECT *, now() AS now FROM meridian_information.safety
+SELECT *, now() AS now
+FROM meridian_information.safety,
+     (SELECT count(*) FILTER (WHERE role = 'data') AS data_nodes,
+             count(*) FILTER (WHERE role = 'data' AND state IN ('down', 'unavailable')) AS data_down,
+             count(*) FILTER (WHERE role = 'access') AS access_nodes,
+             count(*) FILTER (WHERE role = 'access' AND state IN ('down', 'unavailable')) AS access_down
+      FROM meridian_information.nodes) n,
+     (SELECT count(*) AS jobs, count(*) FILTER (WHERE s.last_run_status = 'Failed') AS failing_jobs
+      FROM timescaledb_information.jobs j LEFT JOIN timescaledb_information.job_stats s USING (job_id)
+      WHERE pg_has_role(j.owner, 'member')) j
 
 -- view: nodes
-SELECT n.node_id, n.node_name, n.role, n.state, n.address, n.zone, n.chunks, n.last_copies, l.version, l.started,
-       l.cores, l.cpu_seconds, l.memory_bytes, l.disk_free_bytes, l.disk_bytes, l.statements, l.rows_written,
+SELECT n.node_id, n.node_name, n.role, n.state, n.zone, n.chunks, n.last_copies, l.version, l.started,
+       CASE WHEN pg_has_role('pg_monitor', 'usage') THEN n.address END AS address,
+       CASE WHEN pg_has_role('pg_monitor', 'usage') THEN l.disk_free_bytes END AS disk_free_bytes,
+       l.cores, l.cpu_seconds, l.memory_bytes, l.disk_bytes, l.statements, l.rows_written,
        l.rows_read, l.certificate_expires, extract(epoch FROM now()) AS now
 FROM meridian_information.nodes n LEFT JOIN meridian_information.node_load l USING (node_id)
 ORDER BY n.role, n.node_name
@@ -21,7 +34,11 @@ FROM meridian_information.load_history ORDER BY time
 -- view: moves
 SELECT table_schema, table_name, chunk_id, reason, state, array_to_string(from_nodes, ', ') AS from_nodes,
        array_to_string(to_nodes, ', ') AS to_nodes, bytes_done, bytes_total, count(*) OVER () AS count
-FROM meridian_information.moves ORDER BY state <> 'running', chunk_id LIMIT 8
+FROM meridian_information.moves
+WHERE (table_schema, table_name) IN (
+    SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE has_schema_privilege(n.oid, 'usage') AND has_table_privilege(c.oid, 'select, insert, update, delete'))
+ORDER BY state <> 'running', chunk_id LIMIT 8
 
 -- view: hypertables
 SELECT h.hypertable_schema AS schema, h.hypertable_name AS name, h.num_chunks, h.replication_factor,
@@ -30,13 +47,20 @@ FROM timescaledb_information.hypertables h
 LEFT JOIN (SELECT table_schema, table_name, sum(rows_written) AS rows_written, sum(rows_read) AS rows_read
            FROM meridian_information.table_load GROUP BY 1, 2) l
        ON l.table_schema = h.hypertable_schema AND l.table_name = h.hypertable_name
+WHERE (h.hypertable_schema, h.hypertable_name) IN (
+    SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE has_schema_privilege(n.oid, 'usage') AND has_table_privilege(c.oid, 'select, insert, update, delete'))
 ORDER BY 1, 2
 
 -- view: space_keys
 SELECT hypertable_schema AS schema, hypertable_name AS name,
        format('SELECT add_dimension(%L, by_hash(%L, %s))', format('%I.%I', hypertable_schema, hypertable_name),
               column_name, number_partitions) AS statement
-FROM meridian_information.space_key_advice ORDER BY 1, 2
+FROM meridian_information.space_key_advice
+WHERE (hypertable_schema, hypertable_name) IN (
+    SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE has_schema_privilege(n.oid, 'usage') AND has_table_privilege(c.oid, 'select, insert, update, delete'))
+ORDER BY 1, 2
 
 -- view: size
 SELECT hypertable_size(format('%I.%I', $1, $2)) AS bytes, approximate_row_count(format('%I.%I', $1, $2)) AS rows,
@@ -61,6 +85,34 @@ FROM meridian_information.tiered_chunks GROUP BY 1, 2
 -- view: tiered_chunks
 SELECT chunk_name FROM meridian_information.tiered_chunks WHERE table_schema = $1 AND table_name = $2
 
+-- view: aggregates
+SELECT a.view_schema AS schema, a.view_name AS name, a.hypertable_schema AS source_schema,
+       a.hypertable_name AS source_name, coalesce(below.view_name, a.hypertable_name) AS source, a.materialized_only,
+       w.watermark, w.watermark_integer, p.schedule_interval, p.last_refresh, p.has_failed, now() AS now
+FROM timescaledb_information.continuous_aggregates a
+JOIN meridian_information.watermarks w ON w.view_schema = a.view_schema AND w.view_name = a.view_name
+LEFT JOIN timescaledb_information.continuous_aggregates below
+       ON below.materialization_hypertable_schema = a.hypertable_schema
+      AND below.materialization_hypertable_name = a.hypertable_name
+LEFT JOIN (SELECT j.hypertable_schema, j.hypertable_name, min(j.schedule_interval) AS schedule_interval,
+                  max(s.last_successful_finish) AS last_refresh, bool_or(s.last_run_status = 'Failed') AS has_failed
+           FROM timescaledb_information.jobs j LEFT JOIN timescaledb_information.job_stats s USING (job_id)
+           WHERE j.proc_name = 'policy_refresh_continuous_aggregate' GROUP BY 1, 2) p
+       ON p.hypertable_schema = a.materialization_hypertable_schema
+      AND p.hypertable_name = a.materialization_hypertable_name
+WHERE (a.view_schema, a.view_name) IN (
+    SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE has_schema_privilege(n.oid, 'usage') AND has_table_privilege(c.oid, 'select, insert, update, delete'))
+ORDER BY 1, 2
+
+-- view: newest
+SELECT format('SELECT max(%I) AS newest FROM %I.%I', column_name, $1, $2)
+FROM timescaledb_information.dimensions
+WHERE hypertable_schema = $1 AND hypertable_name = $2 AND dimension_number = 1
+  -- A policy is its owner's code, which a look at a page must not run.
+  AND NOT row_security_active(format('%I.%I', $1, $2))
+\gexec
+
 -- view: data_nodes
 SELECT node_name, state FROM meridian_information.nodes WHERE role = 'data' ORDER BY 1
 
@@ -84,6 +136,7 @@ FROM timescaledb_information.jobs j LEFT JOIN timescaledb_information.job_stats 
 LEFT JOIN timescaledb_information.continuous_aggregates a
        ON a.materialization_hypertable_schema = j.hypertable_schema
       AND a.materialization_hypertable_name = j.hypertable_name
+WHERE pg_has_role(j.owner, 'member')
 ORDER BY 1
 
 -- view: job_errors
@@ -92,9 +145,12 @@ FROM timescaledb_information.job_errors ORDER BY finish_time DESC LIMIT 50
 
 -- view: schema
 SELECT n.nspname AS schema, c.relname AS name, format('%I.%I', n.nspname, c.relname) AS quoted,
+       quote_ident(c.relname) AS quoted_name, pg_table_is_visible(c.oid) AS is_visible,
        json_agg(json_build_array(a.attname, quote_ident(a.attname), format_type(a.atttypid, a.atttypmod))
                 ORDER BY a.attnum) AS columns
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid
 WHERE c.relkind IN ('r', 'v', 'm', 'p') AND a.attnum > 0 AND NOT a.attisdropped
   AND n.nspname NOT IN ('pg_catalog', 'information_schema', '_timescaledb_internal', 'timescaledb_experimental')
-GROUP BY 1, 2, 3 ORDER BY n.nspname LIKE '%\_information', 1, 2
+  AND (n.nspname LIKE '%\_information' OR has_schema_privilege(n.oid, 'usage')
+       AND has_table_privilege(c.oid, 'select, insert, update, delete'))
+GROUP BY 1, 2, 3, 4, 5 ORDER BY n.nspname <> current_schema(), n.nspname LIKE '%\_information', 1, 2

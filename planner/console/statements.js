@@ -1,6 +1,6 @@
 // The running statements, and those that have cost the most.
 
-import { send, view } from "./api.js";
+import { rights, send, view } from "./api.js";
 import { badge, card, empty, h, live, meter, muted, problem, table } from "./dom.js";
 import { duration, number, percent, short } from "./format.js";
 
@@ -24,10 +24,19 @@ export function statements(signal) {
     ),
     card(
       "Most costly",
-      live(signal, 5000, async () => [costly(await view("costly"), (row) => showPlan(dialog, row))]),
+      live(signal, 5000, async () => [costly(await withPlans(await view("costly")), (row) => showPlan(dialog, row))]),
     ),
     dialog,
   ];
+}
+
+/**
+ * Adds the column `has_plan`, for which the server's parser looks at each statement.
+ * @param {Row[]} rows
+ */
+async function withPlans(rows) {
+  const answers = await send({ explainable: rows.map((row) => row.slowest) });
+  return rows.map((row, at) => ({ ...row, has_plan: answers.rows[at][0] ?? "" }));
 }
 
 /**
@@ -35,7 +44,8 @@ export function statements(signal) {
  * @param {(session: Row) => void} cancel
  */
 function running(rows, cancel) {
-  if (rows.length === 0) return empty("No statement is running.");
+  if (rows.length === 0)
+    return empty(rights.seesStatements ? "No statement is running." : "No statement of your roles is running.");
   return table(rows, [
     ["Statement", (row) => h("code", { title: row.query }, row.query), "wide"],
     ["Role", (row) => h("span", "", row.usename, " ", muted(`in ${row.datname}`))],
@@ -61,7 +71,7 @@ function costly(rows, choose) {
   /** @param {Row} row */
   const button = (row) => {
     const value = [row.queryid, row.role_name, row.database_name].join();
-    return row.slowest && h("button", { value, onclick: () => choose(row) }, "Plan");
+    return row.has_plan === "t" && h("button", { value, onclick: () => choose(row) }, "Plan");
   };
   return table(rows, [
     ["Statement", (row) => h("code", { title: row.query }, row.query), "wide"],

@@ -7,7 +7,7 @@ pub mod gateway;
 pub use meridian_fragment::{Account, Accounting, end_largest};
 pub use meridian_planner_base::error::SqlError;
 pub use meridian_planner_base::outcome::{CopyIn, Notice, Outcome, OutputColumn, RowStream};
-pub use meridian_planner_base::password::random_password;
+pub use meridian_planner_base::password::{default_verifier, random_password};
 pub use meridian_planner_base::usage::Usage;
 pub use meridian_planner_session::context::{self, GatewayContext, StatementResources};
 pub use meridian_planner_session::plan_cache::{PlanCache, PlanCacheFigures};

@@ -105,11 +105,16 @@ pub fn verifier_of(password: &str, iterations: u32) -> Result<Verifier, SqlError
     Ok(Verifier::new(password, iterations))
 }
 
+/// The verifier for a password from a node's configuration.
+pub fn default_verifier(password: &str) -> String {
+    Verifier::new(password, ITERATIONS).to_string()
+}
+
 /// A new password of 128 random bits, and its verifier.
 #[must_use]
 pub fn random_password() -> (String, String) {
     let password = format!("{:032x}", rand::random::<u128>());
-    let verifier = Verifier::new(&password, ITERATIONS).to_string();
+    let verifier = default_verifier(&password);
     (password, verifier)
 }
 

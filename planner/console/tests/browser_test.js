@@ -50,10 +50,7 @@ async function open(url) {
     "console",
     (message) => /Content.Security.Policy|Trusted/.test(message.text()) && faults.push(message.text()),
   );
-  opened.on(
-    "request",
-    (request) => new URL(request.url()).origin === new URL(url).origin || faults.push(request.url()),
-  );
+  opened.on("request", (request) => new URL(request.url()).host === new URL(url).host || faults.push(request.url()));
   await opened.goto(url);
   return opened;
 }
@@ -71,10 +68,29 @@ const visit = (title, on = page) => on.getByRole("link", { name: title }).click(
 const sees = (selector, text, on = page) => on.locator(selector, { hasText: text }).first().waitFor();
 
 /** @type {(sql: string, on?: Page) => Promise<void>} */
+async function typeOver(sql, on = page) {
+  await on.getByLabel("SQL").press("Control+a");
+  await on.keyboard.insertText(sql);
+}
+
+/** @type {(sql: string, on?: Page) => Promise<void>} */
 async function enter(sql, on = page) {
   await visit("SQL", on);
-  await on.getByLabel("SQL").fill(sql);
-  await on.getByRole("button", { name: "Run" }).click();
+  await typeOver(sql, on);
+  await on.getByRole("button", { name: "Run", exact: true }).click();
+}
+
+/** @type {(name: string, text: string) => Promise<void>} */
+async function drop(name, text) {
+  const dataTransfer = await page.evaluateHandle(
+    (file) => {
+      const transfer = new DataTransfer();
+      transfer.items.add(new File([file.text], file.name));
+      return transfer;
+    },
+    { name, text },
+  );
+  await page.dispatchEvent("main", "drop", { dataTransfer });
 }
 
 /** @param {string} name */
@@ -89,8 +105,9 @@ async function shoot(name) {
 }
 
 test("the overview shows nodes, load and the last backup", async () => {
-  await sees(".tile", /data node be lost\?Yes/);
-  await sees(".tile", /access node be lost\?Yes/);
+  await sees(".tile", /3 upSurvives the loss of a data node: yes/);
+  await sees(".tile", /3 upSurvives the loss of an access node: yes/);
+  await sees(".tile", /Jobs1 of 2 failing/);
   await sees(".tile", /Last backupNone/);
   await cluster.sql("CALL backup_cluster()");
   await sees(".tile", /Last backup.* ago/);
@@ -107,6 +124,7 @@ test("the map has a box for each copy of a chunk", async () => {
   await sees("td", /B in \d+ chunks/);
   const chunks = Number(await cluster.sql("SELECT count(*) FROM show_chunks('readings')"));
   assert.equal(await page.locator("rect.chunk").count(), 2 * chunks);
+  await sees("tr", /public\.dailyreadings.* 00:00:00\+00[23](\.\d+)? dno policy/);
   await shoot("hypertables");
   await page.getByRole("button", { name: "public.steps" }).click();
   await sees("svg text", /^400$/);
@@ -118,6 +136,14 @@ test("a statement on another access node is canceled, and a costly one has its p
   await sees("tr", "pg_sleep(600)");
   await sees("tr", "SELECT max(power) FROM readings WHERE turbine = $1");
   await shoot("statements");
+  await sees("tr", "CALL backup_cluster()");
+  assert.equal(
+    await page
+      .locator("tr", { hasText: /^(CALL|CREATE|ALTER)/ })
+      .getByRole("button")
+      .count(),
+    0,
+  );
   await page.locator("tr", { hasText: "pg_sleep(600)" }).getByRole("button", { name: "Cancel" }).click();
   await sleeper;
   await page.locator("tr", { hasText: "SELECT max(power)" }).getByRole("button", { name: "Plan" }).click();
@@ -130,6 +156,12 @@ test("jobs show their errors", async () => {
   await visit("Jobs");
   await sees("tr", /Hourly shares.*failed/);
   await sees("tr", "division by zero");
+  assert.ok(
+    await page
+      .locator(".scroll")
+      .first()
+      .evaluate((list) => list.scrollWidth <= list.clientWidth),
+  );
   await shoot("jobs");
 });
 
@@ -141,18 +173,91 @@ GROUP BY 1, 2
 ORDER BY 1, 2`);
   await sees(".legend", /coast.*hills.*plain/);
   await page.locator("path.series-2").waitFor();
-  await page.locator("summary", { hasText: "readings" }).click();
+  await page.locator("summary", { hasText: /^readings$/ }).click();
   await sees(".tree button", "turbineinteger");
   await shoot("editor");
 
   await enter("SELECT pg_sleep(601)");
   const count = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT pg_sleep(601)'";
   while ((await cluster.sql(count)) !== "1");
-  await page.getByRole("button", { name: "Cancel" }).click();
+  await page.getByRole("button", { name: "Cancel", exact: true }).click();
   await sees(".problem", "Canceled");
   while ((await cluster.sql(count)) !== "0");
   await enter("SELECT nothing");
   await sees(".problem", "42703");
+});
+
+test("the editor colours and completes, and its text and history outlast a reload", async () => {
+  const input = page.getByLabel("SQL");
+  /** @type {(typed: string, option: string) => Promise<void>} */
+  const complete = async (typed, option) => {
+    await input.pressSequentially(typed);
+    await sees("li[aria-selected]", option);
+    // The library ignores keys just after its list has opened.
+    while (!(await input.innerText()).includes(option)) await page.locator("li[aria-selected]").click();
+  };
+  await typeOver("SELECT count(*)");
+  await complete(" FROM readi", "readings");
+  await input.pressSequentially(" WHERE turb");
+  await sees("li[aria-selected]", "turbineinteger");
+  await shoot("completion");
+  await complete("i", "turbine");
+  await complete(" < 0 AND readings.pow", "power");
+  await input.pressSequentially(" > 0");
+  await input.press("Control+Enter");
+  await sees(".result td", /^0$/);
+  const colours = await input.locator("span").evaluateAll((all) => all.map((span) => getComputedStyle(span).color));
+  assert.ok(new Set(colours).size >= 3, String(colours));
+
+  await page.reload();
+  await logIn(page, "meridian", "");
+  await sees(".cm-content", "SELECT count(*) FROM readings WHERE turbine < 0 AND readings.power > 0");
+  await page.locator(".history button", { hasText: "SELECT nothing" }).click();
+  await sees(".cm-content", /^SELECT nothing$/);
+});
+
+test("a chart keeps its largest lines and its single points, and the tree follows a script", async () => {
+  await enter(`CREATE TABLE fresh (n int);
+SELECT date '2024-01-01' + n AS day, 'line ' || n AS line, n FROM generate_series(1, 12) n`);
+  await sees(".note", "The 8 largest of 12 lines");
+  await sees(".legend", /^line 5.*line 12/);
+  await page.locator("circle.dot").nth(7).waitFor();
+  await sees("summary", "fresh");
+  await enter("SELECT INTERVAL '-1 hour' AS i, '-Infinity'::float8 AS f, '-1' AS t");
+  await sees("td", "-Infinity");
+  const [download] = await Promise.all([page.waitForEvent("download"), page.getByText("Download CSV").click()]);
+  assert.equal(readFileSync(await download.path(), "utf8"), `"i","f","t"\r\n"-01:00:00",-Infinity,"'-1"\r\n`);
+});
+
+test("a dropped file is previewed, loaded and drawn", async () => {
+  const lines = Array.from({ length: 240 }, (_, at) => {
+    const [day, hour] = [1 + Math.floor(at / 24), at % 24].map((part) => String(part).padStart(2, "0"));
+    const [degrees, wind] = [4 - 5 * Math.cos(at / 3.82) + at / 40, 6 + 3 * Math.sin(at / 17)];
+    return `${day}/03/2024 ${hour}:00;Roof;${degrees.toFixed(1)};${at === 3 ? "NA" : wind.toFixed(1)}`.replaceAll(
+      ".",
+      ",",
+    );
+  });
+  const text = ["Measured at;Station;Temperature;Wind (m/s)", ...lines].join("\n");
+  await drop("Weather 2024.csv", text);
+  await sees(".problem", "--datestyle");
+  await page.getByLabel("--datestyle").selectOption("dmy");
+  await sees("th", "wind_m_sdouble precision");
+  await sees("td", "2024-03-01 03:00:00+00");
+  assert.equal(await cluster.sql("SELECT to_regclass('weather_2024') IS NULL"), "t");
+  await shoot("load");
+  await page.getByRole("button", { name: "Create weather_2024 and load" }).click();
+  await sees("h2", "Loaded 240 rows into weather_2024");
+  await page.getByRole("button", { name: "Show a chart" }).click();
+  await sees(".legend", /temperature.*wind_m_s/);
+  assert.equal(await cluster.sql("SELECT count(*), count(wind_m_s) FROM weather_2024"), "240|239");
+
+  await drop("weather_2024.csv", "measured_at,temperature\n2024-04-01,1\n2024-04-02,warm\n");
+  await sees(".problem", "line 3, column temperature");
+  await drop(`${MARKUP}.json`, JSON.stringify([{ note: MARKUP }]));
+  await sees("td", MARKUP);
+  await sees("h2", MARKUP);
+  assert.equal(await page.locator("main img").count(), 0);
 });
 
 test("names and values stay text, in the page and in the download", async () => {
@@ -173,6 +278,12 @@ test("names and values stay text, in the page and in the download", async () => 
     `"2024-01-04 00:00:00+00","",3`,
     "",
   ]);
+  await sees(".history", MARKUP);
+  await sees("summary", MARKUP);
+  await typeOver("TABLE");
+  await page.getByLabel("SQL").pressSequentially(" img");
+  await sees("li[role=option]", MARKUP);
+  assert.equal(await page.locator("main img").count(), 0);
   for (const title of ["Hypertables", "Statements"]) {
     await visit(title);
     await sees("td", MARKUP);
@@ -209,31 +320,51 @@ test("a node with certificates wants TLS and the password, and a role keeps its 
   const node = await cluster.add("secure", `--certs=${join(certs, "secure")}`);
   await ready(node);
   const password = readFileSync(join(certs, "meridian/password"), "utf8").trim();
-  const plain = await open(node.console.replace("https:", "http:"));
-  await logIn(plain, "meridian", password);
-  await sees(".problem", "no encryption", plain);
-  const secure = await open(node.console);
+  const secure = await open(node.console.replace("https:", "http:"));
+  assert.equal(secure.url(), node.console);
   await logIn(secure, "meridian", "wrong");
   await sees(".problem", "28P01", secure);
   await logIn(secure, "meridian", password);
-  await enter("CREATE ROLE reader LOGIN PASSWORD 'grüß'; CREATE TABLE hidden (v int)", secure);
-  await sees("p", "CREATE TABLE in", secure);
+  await enter(
+    "CREATE ROLE reader LOGIN PASSWORD 'grüß'; CREATE TABLE shown (v int); GRANT SELECT ON shown TO reader",
+    secure,
+  );
+  await sees("p", "GRANT in", secure);
+  await enter(
+    `CREATE TABLE hidden (time timestamptz NOT NULL) WITH (tsdb.hypertable);
+SELECT add_retention_policy('hidden', INTERVAL '1 day')`,
+    secure,
+  );
+  await sees("th", "add_retention_policy", secure);
   await secure.getByRole("button", { name: "Log out" }).click();
   await logIn(secure, "reader", "grüß");
   await enter("SELECT * FROM hidden", secure);
   await sees(".problem", "permission denied for table hidden", secure);
+  await sees("summary", "shown", secure);
+  assert.equal(await secure.locator("summary", { hasText: "hidden" }).count(), 0);
+  for (const [title, text] of Object.entries({
+    Hypertables: "no hypertables that you may use",
+    Jobs: "Your roles have no jobs",
+    Statements: "No statement of your roles is running",
+  })) {
+    await visit(title, secure);
+    await sees(".empty", text, secure);
+  }
+  await visit("Overview", secure);
+  await sees("td", "secure", secure);
+  assert.doesNotMatch(await secure.locator("main").innerText(), /127\.0\.0\.1|free/);
   assert.doesNotMatch(
     await secure.evaluate(() => JSON.stringify([sessionStorage, localStorage, document.cookie])),
     /grüß/,
   );
-  await Promise.all([plain.close(), secure.close()]);
+  await secure.close();
 });
 
 test("the pages follow the death of a data node and the repair", async () => {
   await visit("Overview");
   cluster.nodes.dn2.child.kill("SIGKILL");
   await sees("tr", /dn2.*down/);
-  await sees(".tile", /data node be lost\?No/);
+  await sees(".tile", /1 of 3 downSurvives the loss of a data node: no/);
   await shoot("node-down");
   await visit("Hypertables");
   await page.locator("rect.lacking").first().waitFor();
@@ -241,12 +372,12 @@ test("the pages follow the death of a data node and the repair", async () => {
   await visit("Overview");
   await sees("tr", /public\.readings.*repair/);
   await shoot("repair");
-  await sees(".tile", /data node be lost\?Yes/);
+  await sees(".tile", /1 of 3 downSurvives the loss of a data node: yes/);
 });
 
 test("without a quorum the console says so, and the admin port still shows the node", async () => {
   cluster.nodes.an3.child.kill("SIGKILL");
-  await sees(".tile", /access node be lost\?NoVoters alive: 2 of 3/);
+  await sees(".tile", /1 of 3 downSurvives the loss of an access node: no/);
   cluster.nodes.an2.child.kill("SIGKILL");
   await sees(".problem", "reaches no quorum");
   await page.locator(".tile").first().waitFor({ state: "detached" });

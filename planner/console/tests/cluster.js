@@ -26,6 +26,9 @@ const SCHEMA = [
   "SELECT compress_chunk(chunk) FROM show_chunks('readings', older_than => INTERVAL '4 days') chunk",
   "SELECT tier_chunk(chunk) FROM show_chunks('readings', older_than => INTERVAL '8 days') chunk",
   "SELECT add_retention_policy('readings', INTERVAL '90 days')",
+  `CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS
+   SELECT time_bucket('1 day', time) AS day, site, avg(power) FROM readings GROUP BY 1, 2 WITH NO DATA`,
+  "CALL refresh_continuous_aggregate('daily', NULL, now() - INTERVAL '2 days')",
   "CREATE TABLE steps (step int NOT NULL, value float8)",
   "SELECT create_hypertable('steps', 'step', chunk_time_interval => 100)",
   "INSERT INTO steps SELECT step, random() FROM generate_series(1, 500) step",

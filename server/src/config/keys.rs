@@ -159,6 +159,12 @@ pub const KEYS: &[Key] = &[
         default: "",
         meaning: "file in the form of pg_hba.conf; empty: all need a password, but without node.certs this machine is trusted",
     },
+    Key {
+        name: "sql.password_file",
+        form: Form::Path,
+        default: "",
+        meaning: "file with the first password of the superuser; with it, clients on this machine need a password too",
+    },
     Key { name: "cluster.listen", form: Form::Address, default: "127.0.0.1:5435", meaning: "node to node" },
     Key {
         name: "cluster.advertise",

@@ -11,6 +11,7 @@ mod files;
 mod stores;
 mod typed;
 
+pub use keys::KEYS;
 pub use layers::{Settings, Sources, check_address};
 pub use memory::Budgets;
 pub use stores::locations;

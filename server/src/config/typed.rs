@@ -36,6 +36,8 @@ pub struct Config {
     pub logins_per_address: usize,
     /// Rules for who may connect, in the form of `pg_hba.conf`.
     pub access_rules: Option<PathBuf>,
+    /// File with the superuser's first password.
+    pub password_file: Option<PathBuf>,
     pub cluster_listen: String,
     pub cluster_advertise: Option<String>,
     pub join: Vec<String>,
@@ -122,6 +124,7 @@ impl Config {
             login_timeout: Duration::from_millis(settings.count("sql.login_timeout")),
             logins_per_address: number(settings, "sql.logins_per_address")?,
             access_rules: path(settings, "sql.access_rules"),
+            password_file: path(settings, "sql.password_file"),
             cluster_listen: settings.text("cluster.listen"),
             cluster_advertise: Some(settings.text("cluster.advertise")).filter(|address| !address.is_empty()),
             join: settings.list("cluster.join"),

@@ -19,7 +19,6 @@ use tokio::time::Instant;
 use super::Node;
 use super::grpc::Services;
 use crate::admin::{AccessSource, Sources};
-use crate::authority::VERIFIER_FILE;
 use crate::config::{Budgets, Config, Role};
 use crate::failure::Failure;
 
@@ -63,7 +62,7 @@ impl Access {
         node.services.add(member.founder_service());
         node.waits_for(&awaited);
         let (cluster, id) = member.ready().await.map_err(Failure::failed)?;
-        tracing::info!(%cluster, node = %id, "member of the meta group");
+        tracing::debug!(%cluster, node = %id, "member of the meta group");
         Ok(Self { member: Arc::new(RwLock::new(Some(member))), node: id, gateway: None })
     }
 
@@ -157,12 +156,10 @@ impl Access {
     }
 }
 
-/// Gives the superuser the password of `meridian cert setup`, unless the role has ever been changed.
+/// Gives the superuser the configured password, unless the role has ever been changed.
 async fn set_first_password(config: &Config, cluster: &Cluster) -> Result<(), Failure> {
-    let file = config.certs.as_ref().map(|folder| folder.join(VERIFIER_FILE));
-    let Some(file) = file.filter(|file| file.exists()) else { return Ok(()) };
-    let verifier = std::fs::read_to_string(&file).map_err(|error| Failure::path("read", &file, &error))?;
-    while let Err(refusal) = propose_first_password(cluster, verifier.trim()).await {
+    let Some(verifier) = super::security::first_verifier(config)? else { return Ok(()) };
+    while let Err(refusal) = propose_first_password(cluster, &verifier).await {
         tracing::warn!(error = %refusal, "the superuser has no password yet");
         tokio::time::sleep(config.heartbeat).await;
     }
@@ -185,7 +182,7 @@ fn awaited(node: &Node) -> Result<String, Failure> {
     Ok(if node.folder.has_member()? {
         "the meta group to have a leader".to_owned()
     } else if !config.join.is_empty() {
-        format!("the cluster at {} to take this node", config.join.join(", "))
+        format!("the cluster at {} to take this node{}", config.join.join(", "), node.init_advice())
     } else if node.folder.has_data_node()? {
         "`meridian cluster recover`, since the folder has a data node but no catalog".to_owned()
     } else if config.role == Role::All {

@@ -81,11 +81,12 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Fai
                 {
                     return Err(Failure::failed(format!("the cluster does not take this data node: {objection}")));
                 }
-                tracing::info!(cluster = %cluster_id, node = response.node, "joined");
+                tracing::debug!(cluster = %cluster_id, node = response.node, "joined");
                 return Ok((cluster_id, NodeId(response.node)));
             }
             Err(Refusal::Unavailable(reason)) => {
-                node.waits_for(&format!("the cluster at {}: {reason}", cluster.meta.addresses().join(", ")));
+                let advice = if identity.is_none() { node.init_advice() } else { String::new() };
+                node.waits_for(&format!("the cluster at {}: {reason}{advice}", cluster.meta.addresses().join(", ")));
             }
             Err(refusal) => {
                 return Err(Failure::failed(format!("the cluster does not take this data node: {refusal}")));

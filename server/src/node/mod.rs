@@ -5,6 +5,7 @@ mod handshakes;
 mod grpc;
 mod heard;
 mod zone;
+mod security;
 mod access;
 mod client_port;
 mod cluster_version;
@@ -15,7 +16,6 @@ mod memory;
 mod ports;
 mod recovery;
 mod scheduling;
-mod security;
 mod time_zones;
 
 use std::io::Write;
@@ -232,7 +232,7 @@ impl Node {
         self.sources.set_cluster(cluster.clone());
         let catalog = cluster.catalog.clone();
         if self.config.role.has_data() {
-            self.waits_for("the data node to open its shards");
+            self.health.set(Phase::Starting("waiting for the data node to open its shards".to_owned()));
             let data = data::start(self, cluster.clone()).await?;
             self.services.add(data.service());
             self.services.add(data.replication_service());
@@ -259,7 +259,9 @@ impl Node {
         let listener = tokio::net::TcpListener::from_std(listener)
             .map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
         let health = self.health.clone();
-        Ok(WaitingRoom::open(listener, admission, move || health.reason_not_ready().unwrap_or_default()))
+        // A client may have entered the room just before the node became ready.
+        let is_ready = || "the node has just become ready: connect again".to_owned();
+        Ok(WaitingRoom::open(listener, admission, move || health.reason_not_ready().unwrap_or_else(is_ready)))
     }
 
     /// Addresses for the meta group's client: this node's own member, and the access nodes to join.
@@ -279,6 +281,12 @@ impl Node {
         let advertised = self.config.sql_advertise.as_ref().or(self.config.cluster_advertise.as_ref());
         let host = advertised.and_then(|address| address.rsplit_once(':')).map_or("localhost", |(host, _)| host);
         Some(self.console()?.url(host))
+    }
+
+    /// The end of a message for a new node whose `--join` leads to no cluster so far.
+    fn init_advice(&self) -> String {
+        let advice = |first| format!("; if there is no cluster yet, run `meridian cluster init --cluster {first}`");
+        self.config.join.first().map(advice).unwrap_or_default()
     }
 
     fn waits_for(&self, what: &str) {
@@ -385,7 +393,7 @@ impl Node {
     fn greet(&self) -> Result<(), Failure> {
         let Version { number, .. } = Version::current();
         let folder = self.config.data_dir.display();
-        let mut text = format!("Meridian {number} runs: {}. Data is in {folder}.\n", self.roles());
+        let mut text = format!("Meridian {number} is running: {}. Data is in {folder}.\n", self.roles());
         if let Some(address) = &self.addresses.sql {
             let (host, port) = address.rsplit_once(':').unwrap_or((address, "5433"));
             let who = security::who_may_connect(&self.config);

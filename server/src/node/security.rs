@@ -1,16 +1,18 @@
 //! The protection of a node: limits of its process, its certificates, and the rules for its clients.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use meridian_client::cluster::credentials::{CertificateFiles, Credentials};
 use meridian_client::cluster::subject::Holder;
-use meridian_planner::gateway::pg::{Admission, AdmissionOptions};
+use meridian_planner::gateway::pg::{Admission, AdmissionOptions, DefaultRules};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::geteuid;
 use tracing::warn;
 
+use crate::authority::VERIFIER_FILE;
 use crate::certificates::Certificates;
 use crate::config::{Config, Role};
 use crate::failure::Failure;
@@ -58,7 +60,11 @@ pub fn admission(config: &Config) -> Result<Admission, Failure> {
         key: config.sql_key.clone(),
         client_authority: config.sql_client_ca.clone(),
         rules: config.access_rules.clone(),
-        trusts_loopback: config.certs.is_none(),
+        default_rules: match (&config.certs, &config.password_file) {
+            (Some(_), _) => DefaultRules::Tls,
+            (None, Some(_)) => DefaultRules::Passwords,
+            (None, None) => DefaultRules::TrustLoopback,
+        },
         login_timeout: config.login_timeout,
         logins_per_address: config.logins_per_address,
     };
@@ -71,11 +77,27 @@ pub fn admission(config: &Config) -> Result<Admission, Failure> {
     Admission::load(options).map_err(|reason| certificates(config).failure(reason))
 }
 
+/// The verifier of the superuser's first password: that of `meridian cert setup`, or else of `sql.password_file`.
+pub fn first_verifier(config: &Config) -> Result<Option<String>, Failure> {
+    let read = |file: &Path| std::fs::read_to_string(file).map_err(|error| Failure::path("read", file, &error));
+    if let Some(file) = config.certs.as_ref().map(|folder| folder.join(VERIFIER_FILE)).filter(|file| file.exists()) {
+        return Ok(Some(read(&file)?.trim().to_owned()));
+    }
+    let Some(file) = &config.password_file else { return Ok(None) };
+    match read(file)?.lines().next().filter(|password| !password.is_empty()) {
+        Some(password) => Ok(Some(meridian_planner::default_verifier(password))),
+        None => {
+            Err(Failure::usage(format!("{} (`sql.password_file`) has no password in its first line", file.display())))
+        }
+    }
+}
+
 /// A sentence for the greeting about who may connect.
 pub fn who_may_connect(config: &Config) -> String {
     match (&config.access_rules, &config.certs) {
         (Some(rules), _) => format!("{} says who may connect", rules.display()),
         (None, Some(_)) => "every client needs TLS, and a password or a certificate".to_owned(),
+        (None, None) if config.password_file.is_some() => "every client needs a password".to_owned(),
         (None, None) => "connections from this machine are trusted, all others need a password".to_owned(),
     }
 }

@@ -133,6 +133,7 @@ fn a_data_node_whose_cluster_is_not_there_says_whom_it_asks() {
     });
     node.run();
     wait_reason(&node, &format!("waiting for the cluster at {}: no access node answers", nobody.address()));
+    wait_reason(&node, &format!("run `meridian cluster init --cluster {}`", nobody.address()));
     assert_eq!(node.stop(), Some(0));
 }
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::common::Node;
+use crate::common::{Node, Sql};
 
 /// Sends a request with these lines of its head. Returns the head and the body of the answer.
 fn send(node: &Node, head: &[&str], body: &str) -> (String, String) {
@@ -16,6 +16,12 @@ fn send(node: &Node, head: &[&str], body: &str) -> (String, String) {
     stream.read_to_string(&mut answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     (head.to_owned(), body.to_owned())
+}
+
+/// Uploads a file as the superuser.
+fn upload(node: &Node, query: &str, contents: &str) -> Value {
+    let line = format!("POST /console/load?{query} HTTP/1.1");
+    serde_json::from_str(&send(node, &[&line, "Host: localhost", "Origin: http://localhost"], contents).1).unwrap()
 }
 
 /// A request of a page that was loaded from `origin`, to `host`. `login` is `role:password`.
@@ -105,4 +111,85 @@ async fn other_sites_cannot_use_trust_and_roles_keep_their_limits() {
         assert_eq!(ask(&node, "meridian:", &json!({ "explain": explained, "role": "meridian" }))["sqlstate"], "42601");
     }
     assert_eq!(sql.one("SELECT count(*) FROM hidden").await, "0");
+}
+
+#[tokio::test]
+async fn a_file_is_previewed_and_then_loaded_whole_or_not_at_all() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    let file = "When;Level\n01/02/2024 10:00;1,5\n02/02/2024 10:00;NA\n";
+    let ambiguous = upload(&node, "file=Tank%201.csv", file);
+    assert!(ambiguous["message"].as_str().unwrap().contains("--datestyle"), "{ambiguous}");
+    let query = "file=Tank%201.csv&datestyle=dmy&timezone=Europe/Berlin";
+    let preview = upload(&node, query, file);
+    assert_eq!(
+        preview["rows"],
+        json!([["2024-02-01 10:00:00+01", "1.5"], ["2024-02-02 10:00:00+01", null]]),
+        "{preview}"
+    );
+    assert_eq!(sql.one("SELECT count(*) FROM pg_class WHERE relname = 'tank_1'").await, "0");
+    for is_new in [true, false] {
+        let loaded = upload(&node, &format!("{query}&write=yes"), file);
+        assert_eq!((&loaded["rowCount"], loaded["create"].is_string()), (&json!(2), is_new), "{loaded}");
+    }
+    assert_eq!(sql.one("SELECT count(*), min(\"when\"), sum(level) FROM tank_1").await, "4|2024-02-01 09:00:00+00|3");
+
+    let long = format!("day,n\n{}2024-02-31,2\n", "2024-02-01,1\n".repeat(50_000));
+    let failed = upload(&node, "file=long.csv&type=day=date&write=yes", &long);
+    assert!(failed["message"].as_str().unwrap().contains("long.csv, line 50002, column day"), "{failed}");
+    assert_eq!(sql.one("SELECT count(*) FROM pg_class WHERE relname = 'long'").await, "0");
+    assert_eq!(upload(&node, "file=a.csv&table=a%3BDROP", file)["sqlstate"], "22023");
+    let (_, foreign) = send(&node, &["POST /console/load?file=a.csv HTTP/1.1", "Host: localhost"], file);
+    assert!(foreign.contains("42501"), "{foreign}");
+    node.assert_no_panic();
+}
+
+#[test]
+fn an_aggregate_has_a_watermark_and_only_queries_and_writes_have_plans() {
+    let node = Node::start();
+    let run = |request: Value| ask(&node, "meridian:", &request)["rows"].clone();
+    run(
+        json!({ "sql": "CREATE TABLE m (time timestamptz NOT NULL) WITH (tsdb.hypertable); INSERT INTO m VALUES ('2024-01-01')" }),
+    );
+    run(json!({ "sql": "CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS \
+                        SELECT time_bucket('1 day', time), count(*) FROM m GROUP BY 1" }));
+    assert_eq!(
+        run(json!({ "sql": "TABLE meridian_information.watermarks" })),
+        json!([["public", "daily", "2024-01-02 00:00:00+00", null]])
+    );
+    assert_eq!(run(json!({ "view": "newest", "parameters": ["public", "m"] })), json!([["2024-01-01 00:00:00+00"]]));
+    let statements = ["TABLE m", "WITH d AS (DELETE FROM m) SELECT 1", "COPY m FROM STDIN", "CALL p()", "DROP TABLE m"];
+    assert_eq!(run(json!({ "explainable": statements })), json!([["t"], ["t"], ["f"], ["f"], ["f"]]));
+}
+
+#[tokio::test]
+async fn a_password_file_ends_the_trust_in_this_machine() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("password");
+    std::fs::write(&file, "first secret\n").unwrap();
+    let node = Node::start_with(&["--set", &format!("sql.password_file={}", file.display())]);
+    let who = json!({ "sql": "SELECT current_user" });
+    assert!(Sql::try_connect(node.sql_port()).await.is_err());
+    assert_eq!(ask(&node, "meridian:", &who)["sqlstate"], "28P01");
+    assert_eq!(ask(&node, "meridian:first secret", &who)["rows"], json!([["meridian"]]));
+}
+
+/// The hints for columns are PostgreSQL 15's.
+#[test]
+fn a_wrong_role_and_a_misspelt_column_get_hints() {
+    let node = Node::start();
+    let role = ask(&node, "postgres:", &json!({ "sql": "SELECT 1" }));
+    assert_eq!(role["hint"], "The first superuser is called \"meridian\".");
+    ask(&node, "meridian:", &json!({ "sql": "CREATE TABLE t (level int, name text); CREATE TABLE u (depth int)" }));
+    for (sql, columns) in [
+        ("SELECT levle FROM t", Some("\"t.level\"")),
+        ("SELECT t.depth FROM t, u", Some("\"u.depth\"")),
+        ("SELECT (SELECT nam FROM u) FROM t", Some("\"t.name\"")),
+        ("SELECT nam FROM t a JOIN t b USING (name)", Some("\"a.name\" or the column \"b.name\"")),
+        ("SELECT nam FROM t a, t b, t c", None),
+        ("SELECT na FROM t", None),
+    ] {
+        let hint = columns.map(|columns| format!("Perhaps you meant to reference the column {columns}."));
+        assert_eq!(ask(&node, "meridian:", &json!({ "sql": sql }))["hint"], json!(hint), "{sql}");
+    }
 }

@@ -250,7 +250,7 @@ fn has_returning(statement: &Statement) -> bool {
     }
 }
 
-pub(super) fn only(statements: Vec<Statement>) -> Result<Statement, SqlError> {
+pub fn only(statements: Vec<Statement>) -> Result<Statement, SqlError> {
     let [statement] =
         statements.try_into().map_err(|_| SqlError::new(SYNTAX_ERROR, "parameters need exactly one statement"))?;
     Ok(statement)

@@ -7,7 +7,7 @@ macro_rules! files {
     ($($name:literal),* $(,)?) => { [$(($name, include_str!(concat!("../../../console/", $name)))),*] };
 }
 
-const FILES: [(&str, &str); 13] = files![
+const FILES: [(&str, &str); 19] = files![
     "index.html",
     "style.css",
     "icon.svg",
@@ -20,7 +20,13 @@ const FILES: [(&str, &str); 13] = files![
     "hypertables.js",
     "statements.js",
     "jobs.js",
-    "editor.js"
+    "aggregates.js",
+    "editor.js",
+    "input.js",
+    "history.js",
+    "load.js",
+    "vendor/codemirror.js",
+    "vendor/LICENSE.txt"
 ];
 const QUERIES: &str = include_str!("../../../console/queries.sql");
 
@@ -35,6 +41,7 @@ pub fn file(path: &str) -> Option<Response> {
     let content_type = match name.rsplit('.').next()? {
         "html" => "text/html; charset=utf-8",
         "css" => "text/css; charset=utf-8",
+        "txt" => "text/plain; charset=utf-8",
         "svg" => "image/svg+xml",
         _ => "text/javascript; charset=utf-8",
     };

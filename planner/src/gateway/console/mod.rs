@@ -1,17 +1,24 @@
-//! The web console: the files of its page, and the one path by which the page runs SQL as its user.
+//! The web console: the files of its page, and the paths by which the page runs SQL and loads files as its user.
 //!
-//! `files` serves the page, `origin` keeps the pages of other sites out, and `results` runs a request. The page sends
-//! role and password with every request, so there is no cookie and no login that the browser could lend to others.
+//! `files` serves the page, `origin` keeps the pages of other sites out, and `results` runs SQL. `load` takes an
+//! `upload` with its `load_request`, and makes a `preview` or writes the rows. The page sends role and password with
+//! every request, so there is no cookie and no login that the browser could lend to others.
 
 mod files;
 mod origin;
 mod results;
 
+mod upload;
+mod load_request;
+mod preview;
+mod load;
+
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
-use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue, StatusCode, Uri};
 use axum::response::Response;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, PROTOCOL_VIOLATION, UNDEFINED_OBJECT};
@@ -19,13 +26,16 @@ use serde_json::{Value, json};
 use tracing::info;
 
 pub use self::files::file;
-pub use self::origin::{check_host, check_origin};
+use self::load_request::LoadRequest;
+pub use self::origin::{check_host, check_origin, redirect_to_tls};
 use self::results::Work;
+use self::upload::Upload;
 use super::call::Caller;
 use super::http::probes::json_response;
 use super::http::read_body;
 
 pub const SQL_PATH: &str = "/console/sql";
+pub const LOAD_PATH: &str = "/console/load";
 
 /// The page loads only its own files, stands in no frame, and cannot turn a text into markup.
 const HEADERS: [(HeaderName, &str); 6] = [
@@ -41,7 +51,8 @@ const HEADERS: [(HeaderName, &str); 6] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-/// Runs a request: `{"view": name, "parameters": [...]}`, `{"sql": script}`, or `{"explain": statement, "role": name}`.
+/// Runs a request: `{"view": name, "parameters": [...]}`, `{"sql": script}`, `{"explain": statement, "role": name}`, or
+/// `{"explainable": [statement, ...]}`.
 pub async fn run(mut caller: Caller, request: Request) -> Result<Value, SqlError> {
     let invalid = || SqlError::new(PROTOCOL_VIOLATION, "the request is none of the console's");
     let body: Value = serde_json::from_slice(&read_body(&caller, request).await?).map_err(|_| invalid())?;
@@ -56,9 +67,20 @@ pub async fn run(mut caller: Caller, request: Request) -> Result<Value, SqlError
             become_role(&mut caller, role)?;
             Work::Plan(format!("EXPLAIN (COSTS) {sql}"))
         }
+        [None, None, None, None] => {
+            let statements = body["explainable"].as_array().ok_or_else(invalid)?.iter();
+            Work::Explainable(statements.map(|sql| sql.as_str().unwrap_or_default().to_owned()).collect())
+        }
         _ => return Err(invalid()),
     };
     Arc::new(caller).run(|call| Box::pin(work.run(call))).await
+}
+
+/// Previews or loads the file in the body. The body is read first, since a browser reads no answer before its end.
+pub async fn load(caller: Caller, uri: &Uri, body: Body) -> Result<Value, SqlError> {
+    let upload = Upload::receive(&caller, body).await?;
+    let request = LoadRequest::parse(uri.query().unwrap_or_default())?;
+    Arc::new(caller).run(|call| Box::pin(load::run(call, request, upload))).await
 }
 
 /// A statement is planned as the role that wrote it. Planning may call that role's functions, which must not get the

@@ -7,6 +7,7 @@ use axum::http::header::{HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{Method, Uri};
+use axum::response::{IntoResponse, Redirect, Response};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
@@ -15,12 +16,11 @@ use crate::gateway::call::Caller;
 /// Accepts only a POST from a page of the host and port that the request is for, and returns those.
 pub fn check_origin(head: &Parts, is_encrypted: bool) -> Result<Authority, SqlError> {
     let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
-    let target = head.uri.authority().cloned().or_else(|| header(HOST)?.parse().ok());
     let origin = header(ORIGIN).and_then(|origin| origin.parse::<Uri>().ok());
     // The port also speaks plain HTTP, where anybody on the way can forge a page. A proxy may have ended TLS.
     let is_safe =
         |origin: &Uri| origin.scheme_str() == Some("https") || origin.scheme_str() == Some("http") && !is_encrypted;
-    match (target, origin.filter(is_safe)) {
+    match (target_of(head), origin.filter(is_safe)) {
         (Some(target), Some(origin)) if head.method == Method::POST && origin.authority() == Some(&target) => {
             Ok(target)
         }
@@ -38,4 +38,13 @@ pub fn check_host(target: &Authority, caller: &Caller) -> Result<(), SqlError> {
     }
     Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("the console trusts nobody under the host name \"{host}\""))
         .with_hint("Open it by its IP address, as localhost, or with TLS."))
+}
+
+/// Sends the browser to the page on the same host and port, with TLS.
+pub fn redirect_to_tls(head: &Parts) -> Option<Response> {
+    Some(Redirect::temporary(&format!("https://{}/console/", target_of(head)?)).into_response())
+}
+
+fn target_of(head: &Parts) -> Option<Authority> {
+    head.uri.authority().cloned().or_else(|| head.headers.get(HOST)?.to_str().ok()?.parse().ok())
 }

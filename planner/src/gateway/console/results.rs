@@ -9,6 +9,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_base::statement_text::split;
 use meridian_planner_syntax::positions::locate;
+use meridian_planner_syntax::statement::Statement;
 use serde_json::{Value, json};
 
 use crate::gateway::call::Call;
@@ -19,20 +20,24 @@ const ROWS_MAX: usize = 10_000;
 /// Memory of a result's values, beyond which it is cut.
 const BYTES_MAX: usize = 16 << 20;
 const NOTICES_MAX: usize = 100;
+/// Ends a query whose only value is the query to run, as in psql. A table's name cannot be a parameter.
+const GENERATES: &str = "\\gexec";
 
 pub enum Work {
     /// A query of the page. It is left out of the statistics, which it would fill.
     View(&'static str, Vec<ScalarValue>),
     /// One EXPLAIN, which the statistics leave out as well.
     Plan(String),
+    /// Statements that are only parsed. Each gets a row that tells whether it has a plan.
+    Explainable(Vec<String>),
     /// Statements of the user, which are one transaction.
     Script(String),
 }
 
 #[derive(Default)]
-struct Table {
+pub(super) struct ResultTable {
     columns: Vec<OutputColumn>,
-    rows: Vec<Value>,
+    pub rows: Vec<Value>,
     bytes: usize,
     is_cut: bool,
     /// The command tag of a statement without rows.
@@ -42,7 +47,8 @@ struct Table {
 impl Work {
     pub async fn run(self, call: &mut Call) -> Result<Value, SqlError> {
         let table = match self {
-            Self::View(sql, parameters) => run_one(call, sql, parameters).await?,
+            Self::View(sql, parameters) => run_view(call, sql, parameters).await?,
+            Self::Explainable(statements) => explainable(call, &statements),
             Self::Plan(sql) => run_one(call, &sql, Vec::new()).await?,
             Self::Script(sql) => run_script(call, &sql).await.map_err(|error| locate(error, &sql))?,
         };
@@ -56,17 +62,38 @@ impl Work {
     }
 }
 
-async fn run_one(call: &mut Call, sql: &str, parameters: Vec<ScalarValue>) -> Result<Table, SqlError> {
+async fn run_view(call: &mut Call, sql: &str, parameters: Vec<ScalarValue>) -> Result<ResultTable, SqlError> {
+    let Some(generator) = sql.strip_suffix(GENERATES) else { return run_one(call, sql, parameters).await };
+    let generated = run_one(call, generator, parameters).await?;
+    match generated.rows.first().and_then(|row| row[0].as_str()) {
+        Some(sql) => run_one(call, sql, Vec::new()).await,
+        None => Ok(ResultTable::default()),
+    }
+}
+
+fn explainable(call: &Call, statements: &[String]) -> ResultTable {
+    let has_plan = |sql: &str| {
+        use Statement::{Change, Insert, LockingQuery, Merge, Query, Steps};
+        matches!(
+            call.parse(sql).as_deref(),
+            Ok([Query(_) | LockingQuery(_) | Insert(_) | Change(_) | Merge(_) | Steps(_)])
+        )
+    };
+    let rows = statements.iter().take(ROWS_MAX).map(|sql| json!([if has_plan(sql) { "t" } else { "f" }]));
+    ResultTable { rows: rows.collect(), ..ResultTable::default() }
+}
+
+pub(super) async fn run_one(call: &mut Call, sql: &str, parameters: Vec<ScalarValue>) -> Result<ResultTable, SqlError> {
     call.session.begin_statement(Some(sql));
     let outcome = call.start(sql, parameters).await?;
     // The page reads the times in a result, so the role's styles must not apply.
     collect(outcome, Format::default(), true).await
 }
 
-async fn run_script(call: &mut Call, sql: &str) -> Result<Table, SqlError> {
+async fn run_script(call: &mut Call, sql: &str) -> Result<ResultTable, SqlError> {
     call.session.begin_statement(Some(sql));
     let statements = call.parse(sql)?;
-    let (count, mut table) = (statements.len(), Table::default());
+    let (count, mut table) = (statements.len(), ResultTable::default());
     if count > 1 {
         call.session.begin_implicit().await;
     }
@@ -85,14 +112,14 @@ async fn run_script(call: &mut Call, sql: &str) -> Result<Table, SqlError> {
 }
 
 /// A result that is shown ends where it is cut. Others run to their end, since their functions may have effects.
-async fn collect(outcome: Outcome, format: Format, is_shown: bool) -> Result<Table, SqlError> {
+async fn collect(outcome: Outcome, format: Format, is_shown: bool) -> Result<ResultTable, SqlError> {
     let (columns, mut rows) = match outcome {
         Outcome::Rows { columns, rows, .. } | Outcome::CopyOut { columns, rows, .. } => (columns, rows),
-        Outcome::Done { tag } => return Ok(Table { tag: Some(tag), ..Table::default() }),
-        Outcome::Empty => return Ok(Table::default()),
+        Outcome::Done { tag } => return Ok(ResultTable { tag: Some(tag), ..ResultTable::default() }),
+        Outcome::Empty => return Ok(ResultTable::default()),
         Outcome::CopyIn(_) => return Err(SqlError::unsupported("COPY FROM STDIN needs the SQL port")),
     };
-    let mut table = Table { columns, ..Table::default() };
+    let mut table = ResultTable { columns, ..ResultTable::default() };
     while !table.is_cut
         && let Some(batch) = rows.try_next().await?
     {
@@ -103,7 +130,7 @@ async fn collect(outcome: Outcome, format: Format, is_shown: bool) -> Result<Tab
     Ok(table)
 }
 
-impl Table {
+impl ResultTable {
     fn add(&mut self, batch: &RecordBatch, format: &Format) {
         let columns = self.columns.iter().zip(batch.columns());
         let encoders: Vec<_> = columns

@@ -21,8 +21,18 @@ host all all 127.0.0.0/8 trust
 host all all ::1/128 trust
 host all all all scram-sha-256
 ";
+/// Without a file, on a node with a first password.
+const PASSWORDS: &str = "host all all all scram-sha-256";
 /// Without a file, on a node with certificates.
 const SECURE: &str = "hostssl all all all cert-or-password";
+
+/// The rules of a node that has no file of rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DefaultRules {
+    TrustLoopback,
+    Passwords,
+    Tls,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
@@ -89,12 +99,16 @@ pub struct Visitor<'a> {
 pub struct AccessRules(Reloaded<Vec<Rule>>);
 
 impl AccessRules {
-    /// `trusts_loopback` chooses the rules if there is no file.
+    /// `default` chooses the rules if there is no file.
     ///
     /// # Errors
     /// The file cannot be read, or a line of it.
-    pub fn load(file: Option<PathBuf>, trusts_loopback: bool) -> Result<Self, String> {
-        let default = if trusts_loopback { DEFAULT } else { SECURE };
+    pub fn load(file: Option<PathBuf>, default: DefaultRules) -> Result<Self, String> {
+        let default = match default {
+            DefaultRules::TrustLoopback => DEFAULT,
+            DefaultRules::Passwords => PASSWORDS,
+            DefaultRules::Tls => SECURE,
+        };
         let rules = Reloaded::watching(move |watched| match &file {
             Some(file) => {
                 rules(&fields::read(file, watched, 0)?).map_err(|error| format!("{}: {error}", file.display()))
@@ -124,6 +138,21 @@ impl AccessRules {
             }
         }
         None
+    }
+
+    /// Whether any role may log in from this address without TLS.
+    pub async fn accepts_plain(&self, address: IpAddr, host_name: &HostName) -> bool {
+        for rule in self.0.current().iter() {
+            let needs_tls =
+                rule.tls == Some(true) || matches!(rule.certificate, Certificate::OfUser | Certificate::OfAnybody);
+            if !needs_tls
+                && rule.method != Method::Reject
+                && rule.network.contains(address, host_name).await.unwrap_or(false)
+            {
+                return true;
+            }
+        }
+        false
     }
 }
 

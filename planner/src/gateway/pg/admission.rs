@@ -21,7 +21,7 @@ use meridian_proto::sqlstate::{
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::access_rules::{AccessRules, HostName, Method, Visitor};
+use super::access_rules::{AccessRules, DefaultRules, HostName, Method, Visitor};
 use super::failure::Ended;
 use super::throttle::Throttle;
 use super::tls::{Identity, Tls};
@@ -62,8 +62,7 @@ pub struct AdmissionOptions {
     pub client_authority: Option<PathBuf>,
     /// File in the form of `pg_hba.conf`.
     pub rules: Option<PathBuf>,
-    /// Whether clients on this machine come in without proof if there is no file of rules.
-    pub trusts_loopback: bool,
+    pub default_rules: DefaultRules,
     pub login_timeout: Duration,
     pub logins_per_address: usize,
 }
@@ -75,7 +74,7 @@ impl Default for AdmissionOptions {
             key: None,
             client_authority: None,
             rules: None,
-            trusts_loopback: true,
+            default_rules: DefaultRules::TrustLoopback,
             login_timeout: Duration::from_secs(60),
             logins_per_address: usize::MAX,
         }
@@ -89,7 +88,7 @@ pub struct Admission {
     pub(super) identity: Option<Identity>,
     pub(crate) login_timeout: Duration,
     pub(super) throttle: Throttle,
-    rules: AccessRules,
+    pub(super) rules: AccessRules,
     /// Source of salts for roles that do not exist.
     secret: [u8; 32],
 }
@@ -107,7 +106,7 @@ impl Admission {
             identity,
             login_timeout: options.login_timeout,
             throttle: Throttle::new(options.logins_per_address),
-            rules: AccessRules::load(options.rules, options.trusts_loopback)?,
+            rules: AccessRules::load(options.rules, options.default_rules)?,
             secret: rand::random(),
         })
     }
@@ -224,7 +223,12 @@ impl<'a> Login<'a> {
 
     fn check_role(&self, has_password: bool) -> Result<Permit, SqlError> {
         let missing = || {
-            SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, format!("role \"{}\" does not exist", self.visitor.user))
+            let message = format!("role \"{}\" does not exist", self.visitor.user);
+            let hint = self
+                .view
+                .role_by_name(BOOTSTRAP_NAME)
+                .map(|_| format!("The first superuser is called \"{BOOTSTRAP_NAME}\"."));
+            SqlError { hint, ..SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, message) }
         };
         let role = self.role.clone().ok_or_else(missing)?;
         let database = check_limits(self.context, &self.view, &role, self.visitor.database)?;

@@ -45,7 +45,6 @@ pub async fn receive(connection: &mut Connection<'_>, running: &Running, copy: C
     session.dml().check_copy_as_whole();
     backend::copy_in_response(wire.output(), is_binary, copy.columns.len());
     let transferred = match wire.flush().await {
-        Ok(()) if copy.is_parquet => transfer_parquet(wire, session, running).await,
         Ok(()) => transfer(wire, session, running, copy, Arc::clone(&door.budget)).await,
         Err(error) => Err(error.into()),
     };
@@ -74,24 +73,28 @@ async fn transfer(
     budget: Arc<Budget>,
 ) -> Result<(), Failure> {
     let (block_sender, blocks) = mpsc::channel(BLOCKS_MAX);
-    let (batch_sender, batches) = mpsc::channel(BATCHES_MAX);
-    let decoder = CopyDecoder::new(copy.options, &copy.columns, session.format());
-    let decoder = decoder.with_modifiers(&copy.modifiers);
-    tokio::spawn(decode(decoder, copy.table, budget, blocks, batch_sender));
-
-    feed_while(wire, running, block_sender, store(session, batches)).await
+    feed_while(wire, running, block_sender, store_blocks(session, copy, budget, blocks)).await
 }
 
-async fn transfer_parquet(wire: &mut Wire, session: &mut Session, running: &Running) -> Result<(), Failure> {
-    let (block_sender, mut blocks) = mpsc::channel(BLOCKS_MAX);
-    let stored = async {
+/// Writes the data of a COPY that has begun, until its sender is dropped.
+pub async fn store_blocks(
+    session: &mut Session,
+    copy: CopyIn,
+    budget: Arc<Budget>,
+    mut blocks: Receiver<Bytes>,
+) -> Result<(), SqlError> {
+    if copy.is_parquet {
         let mut spool = session.dml().create_spool()?;
         while let Some(block) = blocks.recv().await {
             spool = spool.append(block).await?;
         }
-        session.dml().copy_parquet(spool, "the input of COPY".to_owned()).await
-    };
-    feed_while(wire, running, block_sender, stored).await
+        return session.dml().copy_parquet(spool, "the input of COPY".to_owned()).await;
+    }
+    let (batch_sender, batches) = mpsc::channel(BATCHES_MAX);
+    let decoder = CopyDecoder::new(copy.options, &copy.columns, session.format());
+    let decoder = decoder.with_modifiers(&copy.modifiers);
+    tokio::spawn(decode(decoder, copy.table, budget, blocks, batch_sender));
+    store(session, batches).await
 }
 
 async fn feed_while(

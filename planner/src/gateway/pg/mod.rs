@@ -52,12 +52,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
+pub use self::access_rules::DefaultRules;
 pub(super) use self::admission::Permit;
 pub use self::admission::{Admission, AdmissionOptions};
 use self::budget::Budget;
 pub(super) use self::budget::{Held, SHARE_BYTES, STALL_MAX};
 pub(super) use self::cancel::Running;
 use self::cancel::{Cause, Registry};
+pub(super) use self::copy_in::store_blocks;
 pub(super) use self::failure::{Ended, Failure};
 pub(super) use self::peer::Destination;
 pub(super) use self::peer::Peer;

@@ -108,6 +108,14 @@ impl Door {
         Ok(proven.is_some())
     }
 
+    /// Whether this connection lacks TLS, and only one with TLS could log in.
+    pub async fn demands_tls(&self, peer: &Peer) -> bool {
+        let address = peer.address.ip().to_canonical();
+        peer.encryption.is_none()
+            && self.identity().is_some()
+            && !self.admission.rules.accepts_plain(address, &peer.host_name).await
+    }
+
     /// The current certificates; `None` if TLS is not offered.
     pub fn identity(&self) -> Option<&Identity> {
         self.admission.identity.as_ref()

@@ -147,9 +147,11 @@ impl Port {
             return response;
         }
         if let Some(response) = console::file(head.uri.path()) {
-            return console::guarded(response);
+            // The login would otherwise be refused only after its password has travelled in the clear.
+            let redirect = if self.door.demands_tls(&peer).await { console::redirect_to_tls(&head) } else { None };
+            return console::guarded(redirect.unwrap_or(response));
         }
-        if head.uri.path() == console::SQL_PATH {
+        if [console::SQL_PATH, console::LOAD_PATH].contains(&head.uri.path()) {
             return console::response_of(self.answer_console(&peer, head, body).await);
         }
         let is_grpc =
@@ -188,6 +190,7 @@ impl Port {
 
     async fn answer_console(&self, peer: &Arc<Peer>, head: Parts, body: Body) -> Result<Value, SqlError> {
         match self.admit_console(peer, &head).await {
+            Ok(caller) if head.uri.path() == console::LOAD_PATH => console::load(caller, &head.uri, body).await,
             Ok(caller) => console::run(caller, Request::from_parts(head, body)).await,
             Err(error) => {
                 self.door.counters.note_error(&error);
