@@ -492,7 +492,14 @@ async fn start_shards(options: &DataNodeOptions, tier: Option<&Tier>, count: u16
         async move {
             let open = move || async move { Shard::open(shard_options).await.map_err(open_failure) };
             let (handle, report) = start_shard(thread, open).await.map_err(DataNodeError::Shard)?;
-            info!(shard, ?report, "shard opened");
+            if report.chunks > 0 || report.cut.is_some() {
+                let (chunks, segments, wal_rows) = (report.chunks, report.segments, report.wal_rows);
+                let cut = report
+                    .cut
+                    .as_ref()
+                    .map(|cut| format!("{} at byte {}: {}", cut.path.display(), cut.position, cut.reason));
+                info!(shard, chunks, segments, wal_bytes = report.wal_bytes, wal_rows, cut, "shard opened");
+            }
             end_with(&handle).await?;
             Ok::<_, DataNodeError>((handle, report.cut.is_some()))
         }
@@ -586,11 +593,7 @@ async fn announce(
                 let view = options.cluster.catalog.wait_for(version, Instant::now() + START_WAIT).await;
                 match view {
                     Ok(view) => {
-                        info!(
-                            name = options.name,
-                            chunks = view.chunks_on(identity.node).count(),
-                            "known to the catalog"
-                        );
+                        info!(chunks = view.chunks_on(identity.node).count(), "known to the catalog");
                         return Ok(version);
                     }
                     Err(error) => warn!(%error, "the catalog has not arrived yet"),

@@ -8,8 +8,8 @@ mod operation;
 mod backup;
 mod restore;
 
-use clap::error::ErrorKind;
-use clap::{Args, Parser, Subcommand};
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use crate::failure::Failure;
 pub use crate::output::{print_json, print_line, table};
@@ -26,8 +26,7 @@ Examples:
   meridian start                      a whole database in this process; data in ./meridian-data
   meridian demo                       a cluster of six processes with real data
   meridian cluster status --json",
-    arg_required_else_help = true,
-    disable_help_subcommand = true
+    arg_required_else_help = true
 )]
 pub struct Cli {
     #[command(subcommand)]
@@ -132,11 +131,26 @@ impl Cli {
 
 /// Turns an error of the command line into one line, without the usage that clap adds.
 fn told(error: &clap::Error) -> Failure {
+    if let Some(verb) = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string)
+        && let commands @ [_, ..] = &commands_with(&verb)[..]
+    {
+        return Failure::usage(format!(
+            "unrecognized subcommand '{verb}'; try {}; `--help` tells more",
+            commands.join(" or ")
+        ));
+    }
     let text = error.render().to_string();
     let said = text.split("\n\nUsage:").next().unwrap_or_default();
     let said = said.split("\n\nFor more information").next().unwrap_or_default();
     let said = said.trim().trim_start_matches("error: ").replace("\n\n", "; ");
     Failure::usage(format!("{said}; `--help` tells more"))
+}
+
+/// The commands with this verb. Clap would suggest only a similar word of the same level, as `start` for `status`.
+fn commands_with(verb: &str) -> Vec<String> {
+    let root = Cli::command();
+    let nouns = root.get_subcommands().filter(|noun| noun.find_subcommand(verb).is_some());
+    nouns.map(|noun| format!("`meridian {} {verb}`", noun.get_name())).collect()
 }
 
 fn version(output: OutputArgs) -> Result<(), Failure> {
@@ -146,8 +160,6 @@ fn version(output: OutputArgs) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]

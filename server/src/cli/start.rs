@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::config::{Config, Settings, Sources};
+use crate::config::{Config, KEYS, Settings, Sources};
 use crate::failure::Failure;
 
 pub const EXAMPLES: &str = "\
@@ -19,14 +19,12 @@ pub struct ConfigArgs {
     /// Configuration file (TOML); also MERIDIAN_CONFIG
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// What this process is: all, access or data
-    #[arg(long, value_name = "ROLE")]
+    #[arg(long, value_name = "ROLE", help = with_default("What this process is: all, access or data", "node.role"))]
     role: Option<String>,
     /// Name of the node
     #[arg(long)]
     name: Option<String>,
-    /// Folder that this node alone writes to
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", help = with_default("Folder that this node alone writes to", "node.data_dir"))]
     data_dir: Option<String>,
     /// This node's folder from `meridian cert`: TLS for nodes and clients
     #[arg(long, value_name = "FOLDER")]
@@ -37,32 +35,25 @@ pub struct ConfigArgs {
     /// Rack or zone of the node; a chunk's replicas lie in different ones, and so do the voters
     #[arg(long)]
     zone: Option<String>,
-    /// Time after which the copies of a dead data node are replaced
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", help = with_default("Time after which the copies of a dead data node are replaced", "cluster.repair_after"))]
     repair_after: Option<String>,
-    /// Address for SQL
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help = with_default("Address for SQL", "sql.listen"))]
     sql_listen: Option<String>,
-    /// Address for the SDK, Flight SQL and HTTP ingest
+    /// Address for the console, the SDK, Flight SQL and HTTP ingest [default: 127.0.0.1:5434 if SQL is on port 5433]
     #[arg(long, value_name = "ADDRESS")]
     grpc_listen: Option<String>,
-    /// Address for other nodes
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help = with_default("Address for other nodes", "cluster.listen"))]
     cluster_listen: Option<String>,
     /// Address that other nodes are told
     #[arg(long, value_name = "ADDRESS")]
     cluster_advertise: Option<String>,
-    /// Address for health and metrics
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help = with_default("Address for health and metrics", "admin.listen"))]
     admin_listen: Option<String>,
-    /// Shards of the data node; 0: one per core
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", help = with_default("Shards of the data node; 0: one per core", "data.shards"))]
     shards: Option<String>,
-    /// Log lines: pretty or json
-    #[arg(long, value_name = "FORMAT")]
+    #[arg(long, value_name = "FORMAT", help = with_default("Log lines: pretty or json", "log.format"))]
     log_format: Option<String>,
-    /// Log levels: `info,meridian_meta=debug`
-    #[arg(long, value_name = "FILTER")]
+    #[arg(long, value_name = "FILTER", help = with_default("Log levels: `info,meridian_meta=debug`", "log.filter"))]
     log_filter: Option<String>,
     /// Any other key: `--set data.memtable=128MiB`
     #[arg(long, value_name = "KEY=VALUE")]
@@ -131,4 +122,10 @@ impl ConfigArgs {
         }
         Ok(flags)
     }
+}
+
+/// Clap must not apply a default itself, since a flag overrides the file and the environment.
+fn with_default(help: &str, key: &str) -> String {
+    let default = KEYS.iter().find(|known| known.name == key).map(|known| known.default);
+    format!("{help} [default: {}]", default.expect("a flag's key is in the list"))
 }

@@ -57,7 +57,9 @@ fn refusal(key: &str, address: &str, error: &std::io::Error) -> Failure {
     let port = address.rsplit(':').next().unwrap_or_default();
     Failure::failed(match error.kind() {
         std::io::ErrorKind::AddrInUse => format!(
-            "port {port} is in use by another process: could not listen on {address}; choose another one with `{key}`"
+            "port {port} is in use by another process: could not listen on {address}; \
+             choose another one with --{} or `{key}`",
+            key.replace('.', "-")
         ),
         std::io::ErrorKind::AddrNotAvailable => {
             format!("{address} (`{key}`) is no address of this machine")
@@ -83,7 +85,7 @@ mod tests {
             failure,
             format!(
                 "port {port} is in use by another process: could not listen on 127.0.0.1:{port}; \
-                 choose another one with `sql.listen`"
+                 choose another one with --sql-listen or `sql.listen`"
             )
         );
     }

@@ -92,7 +92,7 @@ fn version_is_told_in_text_and_json() {
 fn verbs_of(help: &str) -> Vec<String> {
     let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let names = lines.take_while(|line| line.starts_with("  ")).filter(|line| !line.starts_with("   "));
-    names.filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
+    names.filter_map(|line| line.split_whitespace().next()).filter(|name| *name != "help").map(str::to_owned).collect()
 }
 
 #[test]
@@ -113,4 +113,11 @@ fn every_help_has_an_example_of_its_own_command() {
     for path in ["meridian", "meridian start", "meridian node", "meridian node remove", "meridian config check"] {
         assert!(seen.iter().any(|seen| seen == path), "{path} was not walked: {seen:?}");
     }
+}
+
+#[test]
+fn a_newcomer_is_led_to_commands_and_defaults() {
+    let help = meridian(&["help", "start"]);
+    assert!(help.stdout.contains("[default: 127.0.0.1:5433]") && help.stdout.contains("console"), "{help:?}");
+    assert!(meridian(&["status"]).error_line().contains("try `meridian cluster status`"));
 }

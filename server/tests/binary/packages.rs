@@ -24,6 +24,8 @@ fn package_and_tarball_hold_a_program_that_runs() {
         root/usr/bin/meridian config check --config root/etc/meridian/meridian.toml
         test -f root/usr/lib/systemd/system/meridian.service
         test -f root/usr/share/doc/meridian/server/data/nycflights13/flights.csv.zst
+        test -f root/usr/share/doc/meridian/LICENSE
+        find root/usr/share/doc -name database.proto | grep -q .
         zgrep -q 'SH "meridian cert setup"' root/usr/share/man/man1/meridian.1.gz
         dpkg-deb --field meridian_*.deb Depends | grep -q libc6
         nm root/usr/bin/meridian 2>&1 | grep -q 'no symbols'"#;
