@@ -3,6 +3,7 @@
 mod clause;
 mod errors;
 mod sort_keys;
+mod list_index;
 mod scope;
 mod coerce;
 mod literals;

@@ -145,10 +145,14 @@ impl Binder<'_> {
                 return Err(SqlError::new(GROUPING_ERROR, message).at(argument.place));
             }
         }
-        let (all, is_volatile) =
-            (&mut level.query.aggregates, aggregate.expressions().any(|of| of.volatility() >= Volatility::Volatile));
-        let index = all.iter().position(|known| !is_volatile && *known == aggregate).unwrap_or(all.len());
-        all.extend((index == all.len()).then_some(aggregate));
+        let all = &mut level.query.aggregates;
+        let is_volatile = aggregate.expressions().any(|of| of.volatility() >= Volatility::Volatile);
+        let index = if is_volatile {
+            all.push(aggregate);
+            all.len() - 1
+        } else {
+            level.aggregate_index.find_or_push(all, aggregate)
+        };
         Ok(Expr { node: Node::Aggregate { up: 0, index }, ..value })
     }
 

@@ -300,11 +300,9 @@ impl Binder<'_> {
                 format!("set-returning functions are not allowed in {}", level.clause.name())
             }
             _ => {
-                let sets = &mut level.query.sets;
-                let index = sets.iter().position(|known| *known == call).unwrap_or(sets.len());
-                let value = Expr { typmod: call.typmod, ..Expr::new(Node::Set(index), call.of.clone()) };
-                sets.extend((index == sets.len()).then_some(call));
-                return Ok(value);
+                let (of, typmod) = (call.of.clone(), call.typmod);
+                let index = level.set_index.find_or_push(&mut level.query.sets, call);
+                return Ok(Expr { typmod, ..Expr::new(Node::Set(index), of) });
             }
         };
         Err(SqlError::unsupported(refused))

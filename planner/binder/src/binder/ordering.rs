@@ -62,10 +62,8 @@ impl Binder<'_> {
         }
         let value = self.in_clause(Clause::OrderBy, |binder| binder.expr(item))?;
         let value = self.known(value)?;
-        let targets = &mut self.level().query.targets;
-        let target = targets.iter().position(|known| *known == value).unwrap_or(targets.len());
-        targets.extend((target == targets.len()).then_some(value));
-        Ok(target)
+        let level = self.level();
+        Ok(level.target_index.find_or_push(&mut level.query.targets, value))
     }
 
     pub(super) fn order_by(&mut self, written: Option<&ast::OrderBy>) -> Result<()> {

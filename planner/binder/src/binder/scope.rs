@@ -9,6 +9,7 @@ use sqlparser::ast;
 use super::Binder;
 use super::clause::Clause;
 use super::errors::place_of;
+use super::list_index::ListIndex;
 use crate::registry::Volatility;
 use crate::repeatable::may_vary;
 use crate::tree::{Expr, Node, Query, Relation, Source};
@@ -19,6 +20,10 @@ use crate::{Result, deeper};
 #[derive(Default)]
 pub(super) struct Level {
     pub query: Query,
+    pub target_index: ListIndex,
+    pub aggregate_index: ListIndex,
+    pub window_index: ListIndex,
+    pub set_index: ListIndex,
     pub items: Vec<Item>,
     /// The first item that expressions may name. A join's condition sees its own sides only, a subquery none.
     pub first_visible: usize,

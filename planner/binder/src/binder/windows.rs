@@ -107,9 +107,8 @@ impl Binder<'_> {
             let frame = window_frame.as_ref().map(|frame| binder.frame(frame, &order)).transpose()?;
             Ok(Window { function, partition, order, frame: frame.map(|frame| Frame { exclusion, ..frame }) })
         })?;
-        let all = &mut self.level().query.windows;
-        let index = all.iter().position(|known| *known == window).unwrap_or(all.len());
-        all.extend((index == all.len()).then_some(window));
+        let level = self.level();
+        let index = level.window_index.find_or_push(&mut level.query.windows, window);
         Ok(Expr { node: Node::Window(index), ..value })
     }
 
