@@ -1,7 +1,7 @@
 //! CASE, COALESCE, GREATEST, LEAST and NULLIF.
 
 use datafusion::logical_expr::Operator;
-use meridian_planner_binder::tree::{self, Choice};
+use meridian_planner_binder::tree::{self, Choice, Node};
 use meridian_planner_binder::types::Type;
 
 use super::calls::pair;
@@ -11,18 +11,32 @@ use super::{Lowering, Result, Value, lost};
 
 impl Lowering<'_> {
     pub(super) fn case(&mut self, case: &tree::Case) -> Result<Value> {
-        let mut whens = self.values(case.operand.iter().chain(case.branches.iter().map(|(when, _)| when)))?;
+        // Level by level, each CASE of a chain would copy and check all branches below it.
+        let (mut branches, mut last) = (case.branches.iter().collect::<Vec<_>>(), case);
+        while let Some(inner) = self.case_in_else(last) {
+            branches.extend(&inner.branches);
+            last = inner;
+        }
+        let mut whens = self.values(case.operand.iter().chain(branches.iter().map(|(when, _)| when)))?;
         let mut operand = None;
         if let Some(subject) = &case.operand {
             whens = self.keys(whens, &subject.of, Use::Hash)?;
             operand = Some(Box::new(whens.remove(0).expr));
         }
-        let results = self.values(case.branches.iter().map(|(_, then)| then).chain(&case.otherwise))?;
+        let results = self.values(branches.iter().map(|(_, then)| then).chain(&last.otherwise))?;
         let mut results = self.align(results)?;
-        let otherwise = results.pop_if(|_| case.otherwise.is_some()).map(|value| value.expr);
+        let otherwise = results.pop_if(|_| last.otherwise.is_some()).map(|value| value.expr);
         let data_type = results[0].data_type.clone();
         let branches = whens.into_iter().zip(results).map(|(when, then)| (Box::new(when.expr), Box::new(then.expr)));
         Ok(Value::new(flat_case(operand, branches.collect(), otherwise), data_type))
+    }
+
+    /// The CASE in the ELSE of another, if the outer one can take over its branches.
+    fn case_in_else<'e>(&mut self, case: &'e tree::Case) -> Option<&'e tree::Case> {
+        let otherwise = case.otherwise.as_ref().filter(|_| case.operand.is_none())?;
+        let Node::Case(inner) = &otherwise.node else { return None };
+        let is_computed = self.frame().computed.iter().any(|(known, _)| known == otherwise);
+        (inner.operand.is_none() && !is_computed && !self.is_session_value(otherwise)).then_some(inner.as_ref())
     }
 
     pub(super) fn choice(&mut self, choice: Choice, arguments: &[tree::Expr], of: &Type) -> Result<Value> {
