@@ -7,6 +7,7 @@
 pub mod parameters;
 pub mod functions;
 mod expansion;
+mod wide_schemas;
 mod gap_filling;
 pub mod serial;
 mod rules;

@@ -48,7 +48,7 @@ use arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, DFSchema, TableReference};
 use datafusion::execution::SessionState;
-use datafusion::logical_expr::{EmptyRelation, Expr, Filter, LogicalPlan, Projection};
+use datafusion::logical_expr::{EmptyRelation, Expr, Filter, LogicalPlan};
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
@@ -65,6 +65,7 @@ use crate::generic_plan::GenericPlanBuilder;
 use crate::passes::SpecialCalls;
 use crate::relations::Relations;
 use crate::spool::StoredRows;
+use crate::wide_schemas::projection;
 
 /// Longest name that a column keeps above its operator. DataFusion names a key of a group after its whole expression.
 const NAME_BYTES_MAX: usize = 128;
@@ -320,7 +321,7 @@ fn projected(input: LogicalPlan, items: Vec<Expr>) -> Result<LogicalPlan> {
     {
         return Ok(input);
     }
-    Ok(LogicalPlan::Projection(Projection::try_new(items, Arc::new(input))?))
+    Ok(LogicalPlan::Projection(projection(items, Arc::new(input))?))
 }
 
 fn filtered(input: LogicalPlan, condition: Expr) -> Result<LogicalPlan> {

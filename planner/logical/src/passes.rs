@@ -12,6 +12,7 @@ use meridian_planner_base::supervision::{checkpoint, interruptible};
 use crate::expansion::check_casts;
 use crate::rules::awaited_sorts::project_awaited_keys;
 use crate::rules::barrier::without_idle_barriers;
+use crate::rules::column_copies::limit_equivalences;
 use crate::rules::decorrelate::Decorrelate;
 use crate::rules::effects::obey_conditions;
 use crate::rules::guards::guard_plan;
@@ -22,6 +23,7 @@ use crate::rules::null_keys::with_null_keys;
 use crate::rules::row_by_row::split_batches;
 use crate::rules::serial_unions::order_unions;
 use crate::rules::subqueries::SingleRows;
+use crate::rules::wide_outputs::without_wide_outputs;
 
 /// The kinds of calls in a plan that need passes of their own.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +47,7 @@ pub(crate) fn join_subqueries(
 }
 
 pub(crate) fn optimize(plan: LogicalPlan, base: &SessionState, calls: SpecialCalls) -> Result<LogicalPlan, SqlError> {
-    let optimize = |plan| base.optimizer().optimize(plan, base, |_, _| {});
+    let optimize = |plan| without_wide_outputs(plan, |plan| base.optimizer().optimize(plan, base, |_, _| {}));
     let plan = interruptible(|| Ok(without_long_lists(plan, optimize)?))?;
     check_casts(&plan)?;
     let plan = if calls.have_policies { without_idle_barriers(plan, false)?.data } else { plan };
@@ -53,5 +55,5 @@ pub(crate) fn optimize(plan: LogicalPlan, base: &SessionState, calls: SpecialCal
     let plan = if calls.need_single_rows { split_batches(plan)? } else { plan };
     let plan = halve_long_lists(guard_plan(plan)?)?;
     let plan = interruptible(|| Ok(split_cases_of_plan(plan, base)?))?;
-    Ok(if calls.are_awaited { obey_conditions(plan)? } else { plan })
+    Ok(limit_equivalences(if calls.are_awaited { obey_conditions(plan)? } else { plan })?)
 }

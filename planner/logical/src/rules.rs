@@ -23,3 +23,5 @@ mod twin_timestamps;
 pub(crate) mod optimizer;
 pub(crate) mod lateral_sets;
 pub(crate) mod subqueries;
+pub(crate) mod wide_outputs;
+pub(crate) mod column_copies;

@@ -96,6 +96,41 @@ async fn many_and_deep_subqueries_give_postgresqls_rows() {
     node.assert_no_panic();
 }
 
+/// Lists are planned in other ways beyond 16, 32, 64 and 128 items.
+#[tokio::test]
+async fn wide_lists_give_their_values_below_and_above_the_limits() {
+    let (node, sql) = start().await;
+    // A template, the rows of its result, and the value of its repeated part in the first row.
+    type WideList = (&'static str, usize, fn(usize) -> usize);
+    let lists: [WideList; 6] = [
+        ("SELECT n{, n + #} FROM h ORDER BY ts", 3, |part| part + 1),
+        ("SELECT n{, n + #} FROM h WHERE n >= 0 ORDER BY 1 DESC LIMIT 1", 1, |part| part + 1),
+        ("SELECT 1{, sum(n + #)} FROM h", 1, |part| 2 * part + 1),
+        ("SELECT n{, max(n * #)} FROM h GROUP BY n, host ORDER BY host LIMIT 2", 2, |part| part),
+        ("SELECT n{, sum(n + #) OVER (ORDER BY ts)} FROM h ORDER BY ts", 3, |part| part + 1),
+        ("SELECT n{, generate_series(#, # + n)} FROM h WHERE n = 1 ORDER BY 2", 2, |part| part),
+    ];
+    for size in [63, 130] {
+        for (template, row_count, value_of) in lists {
+            let rows = sql.rows(&grown(template, size)).await;
+            let first_row = format!("1|{}", joined(size, "|", |at| value_of(at + 1).to_string()));
+            assert_eq!((rows.len(), &rows[0]), (row_count, &first_row), "{template} with {size}");
+        }
+    }
+    for size in [14, 33] {
+        for (template, expected) in [
+            ("SELECT (1{, #}, n) < ALL (SELECT 1{, #}, 1) FROM h ORDER BY ts", "f t -"),
+            ("SELECT (1{, #}, n) < ALL (SELECT 1{, #}, 1 WHERE false) FROM h", "t t t"),
+            ("SELECT DISTINCT max(n + $) FROM h GROUP BY host HAVING 0{ + max(n + #)} < 0 ORDER BY max(n + $)", ""),
+        ] {
+            assert_eq!(sql.rows(&grown(template, size)).await.join(" "), expected, "{template} with {size}");
+        }
+    }
+    let plan = sql.rows(&grown("EXPLAIN VERBOSE SELECT n{, n + #} FROM h", 130)).await.join("\n");
+    assert!(plan.contains("CASE WHEN true"), "the last items read a copy of n: {plan}");
+    node.assert_no_panic();
+}
+
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn each_kind_of_expression_is_answered_at_any_size() {

@@ -21,6 +21,7 @@ use crate::functions::quantified::quantified;
 use crate::rules::decorrelate::outer_columns;
 use crate::rules::partial_functions::has_partial;
 use crate::rules::sorted_inputs::keep_order;
+use crate::wide_schemas::IndexedSchema;
 
 /// Most fields of a comparison that DataFusion sees. It rebuilds the comparison for each constant field.
 const VISIBLE_FIELDS_MAX: usize = 16;
@@ -94,6 +95,8 @@ impl Lowering<'_> {
         let is_membership = matches!((comparison, is_all), (Comparison::Eq, false) | (Comparison::NotEq, true));
         // DataFusion would compare rows as structs, in which NULL is a value. So the subquery compares their fields.
         let by_fields = values.len() > 1 && !is_membership;
+        let columns =
+            if by_fields && values.len() > VISIBLE_FIELDS_MAX { with_constants(columns, &plan) } else { columns };
         let (mut outer, mut inner) = (Vec::new(), Vec::new());
         for ((value, column), target) in values.iter().zip(columns).zip(&query.targets) {
             let left = if by_fields { self.apart(|lowering| lowering.value(value))? } else { self.value(value)? };
@@ -159,6 +162,20 @@ impl Lowering<'_> {
 
 pub(super) fn is_correlated(query: &Query) -> bool {
     query.any(&mut |part, depth| part.level().is_some_and(|up| up > depth))
+}
+
+/// Replaces the constant columns of a plan by their values. DataFusion would trace each constant through the whole
+/// expression that reads them all.
+fn with_constants(columns: Vec<Value>, plan: &LogicalPlan) -> Vec<Value> {
+    let LogicalPlan::Projection(list) = plan else { return columns };
+    let schema = IndexedSchema::new(&list.schema);
+    let constant_of = |column: &Value| match &list.expr[schema.position_of(column.expr.try_as_col()?).ok()?] {
+        Expr::Alias(alias) if alias.expr.as_literal().is_some() => {
+            Some(Value::new(Expr::clone(&alias.expr), column.data_type.clone()))
+        }
+        _ => None,
+    };
+    columns.into_iter().map(|column| constant_of(&column).unwrap_or(column)).collect()
 }
 
 /// Whether a query only computes a value from further subqueries, and so needs no join of its own.
