@@ -8,7 +8,7 @@ use meridian_pgtypes::date_style::DateOrder;
 use super::numbers::{parse, split_digits};
 use super::options::EpochUnit;
 
-pub(super) const ORDERS: [DateOrder; 3] = [DateOrder::Mdy, DateOrder::Dmy, DateOrder::Ymd];
+pub(super) const DATE_ORDERS: [DateOrder; 3] = [DateOrder::Mdy, DateOrder::Dmy, DateOrder::Ymd];
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 /// Seconds since 1970 that count as times when nobody says so: from 1990 to 2100.
 const LIKELY_SECONDS: std::ops::Range<f64> = 631e6..4102e6;

@@ -5,7 +5,7 @@ use std::io::{self, BufRead};
 use memchr::{memchr, memchr2};
 
 use super::input::TextReader;
-use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, Record, malformed};
+use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
 
 const QUOTE_HINT: &str = "if quotes are ordinary characters, use --no-quotes";
 
@@ -19,12 +19,12 @@ pub(super) struct DelimitedReader {
 impl DelimitedReader {
     pub(super) fn open(input: TextReader, delimiter: u8, has_quotes: bool, skipped_lines: u64) -> io::Result<Self> {
         let mut reader = Self { input, delimiter, has_quotes, line_count: 0 };
-        while reader.line_count < skipped_lines && reader.append_line(&mut Record::default())? {}
+        while reader.line_count < skipped_lines && reader.append_line(&mut TextRecord::default())? {}
         Ok(reader)
     }
 
     /// Reads the next row that is not blank. Spaces outside of quotes belong to no value.
-    pub(super) fn read(&mut self, record: &mut Record) -> io::Result<bool> {
+    pub(super) fn read(&mut self, record: &mut TextRecord) -> io::Result<bool> {
         loop {
             record.clear();
             record.line = self.line_count + 1;
@@ -38,7 +38,7 @@ impl DelimitedReader {
         }
     }
 
-    fn split(&mut self, record: &mut Record) -> io::Result<()> {
+    fn split(&mut self, record: &mut TextRecord) -> io::Result<()> {
         let (mut at, mut is_all_quoted) = (0, true);
         while at < record.bytes.len() {
             let bytes = &record.bytes[..];
@@ -70,7 +70,7 @@ impl DelimitedReader {
     }
 
     /// Removes doubled quotes in place. Returns the position of the delimiter or line end after the field.
-    fn read_quoted(&mut self, record: &mut Record, start: usize) -> io::Result<usize> {
+    fn read_quoted(&mut self, record: &mut TextRecord, start: usize) -> io::Result<usize> {
         let (mut at, mut end) = (start, start);
         loop {
             let quote = memchr(b'"', &record.bytes[at..]);
@@ -99,7 +99,7 @@ impl DelimitedReader {
     }
 
     /// Appends a line with its end. The last line gets one, so that no loop needs another bound.
-    fn append_line(&mut self, record: &mut Record) -> io::Result<bool> {
+    fn append_line(&mut self, record: &mut TextRecord) -> io::Result<bool> {
         let start = record.bytes.len();
         self.line_count += 1;
         loop {

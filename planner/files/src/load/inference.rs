@@ -6,16 +6,16 @@ use meridian_pgtypes::date_style::DateOrder;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 
-use super::dates::{ORDERS, is_time_name};
+use super::dates::{DATE_ORDERS, is_time_name};
 use super::file::{FileColumn, LoadFile, is_instant};
 use super::numbers::NumberKind;
 use super::options::{EpochUnit, LoadOptions, bad_file};
-use super::profile::{Example, MARKS, Readings, ValueClass};
-use super::rows::{Conversion, TargetColumn};
+use super::profile::{DECIMAL_MARKS, ExampleValue, PossibleReadings, ValueClass};
+use super::rows::{ColumnConversion, TargetColumn};
 
 /// The readings that the columns of numbers and of dates exclude.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Evidence {
+pub(super) struct ReadingEvidence {
     marks: u8,
     orders: u8,
 }
@@ -24,12 +24,12 @@ pub(super) struct ColumnInference<'a> {
     pub file: &'a LoadFile,
     pub column: &'a FileColumn,
     /// Of this file, and of all files.
-    pub evidence: [Evidence; 2],
+    pub evidence: [ReadingEvidence; 2],
     pub options: &'a LoadOptions,
     pub notes: &'a mut BTreeSet<String>,
 }
 
-impl Evidence {
+impl ReadingEvidence {
     pub(super) fn of(files: &[LoadFile]) -> Self {
         let profiles = files.iter().flat_map(|file| &file.columns).map(|column| &column.profile);
         profiles.filter(|profile| profile.classes.len() == 1).fold(Self::default(), |sum, profile| Self {
@@ -68,12 +68,12 @@ impl ColumnInference<'_> {
         }))
     }
 
-    pub(super) fn conversion(&mut self, target: TargetColumn) -> Result<Conversion, SqlError> {
+    pub(super) fn conversion(&mut self, target: TargetColumn) -> Result<ColumnConversion, SqlError> {
         let FileColumn { position, profile, .. } = self.column;
         let (mut mark, mut order, mut epoch) = (b'.', DateOrder::Mdy, None);
         let is_number = matches!(target.sql_type, SqlType::Numeric(_)) || target.sql_type.arrow().is_numeric();
         if is_number || is_instant(&target.sql_type) {
-            mark = MARKS[self.mark()?];
+            mark = DECIMAL_MARKS[self.mark()?];
         }
         if is_instant(&target.sql_type) {
             (order, epoch) = (self.order()?, self.epoch());
@@ -96,7 +96,7 @@ impl ColumnInference<'_> {
             Some(marker) => self.note(&format!("{marker} means NULL")),
             None => {}
         }
-        Ok(Conversion { position: *position, target, mark, order, epoch })
+        Ok(ColumnConversion { position: *position, target, mark, order, epoch })
     }
 
     pub(super) fn epoch(&self) -> Option<EpochUnit> {
@@ -105,7 +105,7 @@ impl ColumnInference<'_> {
     }
 
     /// A few values of another kind are mistakes, and would turn a column of measurements into text.
-    fn check_strays(&mut self, class: ValueClass, count: u64, stray: &Example) -> Result<(), SqlError> {
+    fn check_strays(&mut self, class: ValueClass, count: u64, stray: &ExampleValue) -> Result<(), SqlError> {
         let FileColumn { name, profile, .. } = self.column;
         let kind = match class {
             ValueClass::Number if !profile.has(ValueClass::Code) => "a number",
@@ -153,7 +153,7 @@ impl ColumnInference<'_> {
         profile.marks.first.is_none() && profile.number_range.is_some_and(|(min, max)| is_date(min) && is_date(max))
     }
 
-    /// A position in [`MARKS`].
+    /// A position in [`DECIMAL_MARKS`].
     fn mark(&mut self) -> Result<usize, SqlError> {
         let readings = &self.column.profile.marks;
         let Some(delimiter) = self.file.layout.as_ref().and_then(|layout| layout.delimiter) else { return Ok(0) };
@@ -163,9 +163,13 @@ impl ColumnInference<'_> {
         // Only files with semicolons are likely to have points between thousands.
         let has_point = delimiter != b';' && readings.first.as_ref().is_some_and(|first| first.value.contains('.'));
         let evidence = [self.evidence[0].marks, self.evidence[1].marks, u8::from(has_point) << 1];
-        let mark =
-            self.decide(readings, MARKS.len(), &evidence, "decimal mark: use --decimal point or --decimal comma")?;
-        if MARKS[mark] == b',' {
+        let mark = self.decide(
+            readings,
+            DECIMAL_MARKS.len(),
+            &evidence,
+            "decimal mark: use --decimal point or --decimal comma",
+        )?;
+        if DECIMAL_MARKS[mark] == b',' {
             self.note("the decimal mark is a comma");
         }
         Ok(mark)
@@ -177,12 +181,18 @@ impl ColumnInference<'_> {
             return Ok(self.options.date_order.unwrap_or_default());
         }
         let order =
-            self.decide(readings, ORDERS.len(), &evidence, "order of dates: use --datestyle dmy, mdy or ymd")?;
+            self.decide(readings, DATE_ORDERS.len(), &evidence, "order of dates: use --datestyle dmy, mdy or ymd")?;
         self.note(&format!("dates begin with the {}", ["month", "day", "year"][order]));
-        Ok(ORDERS[order])
+        Ok(DATE_ORDERS[order])
     }
 
-    fn decide(&self, readings: &Readings, count: usize, evidence: &[u8], question: &str) -> Result<usize, SqlError> {
+    fn decide(
+        &self,
+        readings: &PossibleReadings,
+        count: usize,
+        evidence: &[u8],
+        question: &str,
+    ) -> Result<usize, SqlError> {
         let Some(first) = &readings.first else { return Ok(0) };
         if let Some(conflict) = &readings.conflict {
             return Err(self.reject(conflict, &format!("and the values before it differ in their {question}")));
@@ -197,7 +207,7 @@ impl ColumnInference<'_> {
         self.notes.insert(format!("{}: {note}", self.column.name));
     }
 
-    fn reject(&self, Example { line, value }: &Example, reason: &str) -> SqlError {
+    fn reject(&self, ExampleValue { line, value }: &ExampleValue, reason: &str) -> SqlError {
         bad_file(format!("{}, line {line}, column {}: {value} {reason}", self.file.input.name, self.column.name))
     }
 }

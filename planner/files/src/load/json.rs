@@ -6,7 +6,7 @@ use std::io::{self, BufRead};
 use serde_json::{Map, Value};
 
 use super::input::TextReader;
-use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, Record, malformed};
+use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
 
 pub(super) struct JsonReader {
     input: TextReader,
@@ -22,7 +22,7 @@ impl JsonReader {
         Self { input, names: Vec::new(), positions: HashMap::new(), line: 1, is_in_array: false }
     }
 
-    pub(super) fn read(&mut self, record: &mut Record) -> io::Result<bool> {
+    pub(super) fn read(&mut self, record: &mut TextRecord) -> io::Result<bool> {
         if !self.find_object()? {
             return Ok(false);
         }
@@ -75,7 +75,7 @@ impl JsonReader {
     }
 
     /// Only finds the object's end. The parser checks the rest.
-    fn read_object(&mut self, record: &mut Record) -> io::Result<()> {
+    fn read_object(&mut self, record: &mut TextRecord) -> io::Result<()> {
         let (mut depth, mut is_in_string, mut is_escaped) = (0usize, false, false);
         loop {
             let block = self.input.fill_buf()?;

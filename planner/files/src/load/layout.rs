@@ -10,8 +10,8 @@ use super::delimited::DelimitedReader;
 use super::input::InputFile;
 use super::json::{JsonReader, is_json};
 use super::numbers::write_number;
-use super::options::{LoadOptions, is_missing, shown};
-use super::record::{Record, malformed};
+use super::options::{LoadOptions, is_missing, show_value};
+use super::record::{TextRecord, malformed};
 
 /// In rising order of preference: commas also occur within numbers and sentences.
 const DELIMITERS: [u8; 4] = *b",|;\t";
@@ -62,9 +62,9 @@ impl TextLayout {
         &self,
         input: &InputFile,
         options: &LoadOptions,
-        mut visit: impl FnMut(&Record) -> bool,
+        mut visit: impl FnMut(&TextRecord) -> bool,
     ) -> io::Result<Vec<String>> {
-        let (text, mut record) = (input.text(self.encoding)?, Record::default());
+        let (text, mut record) = (input.text(self.encoding)?, TextRecord::default());
         let Some(delimiter) = self.delimiter else {
             let mut reader = JsonReader::new(text);
             while reader.read(&mut record)? && visit(&record) {}
@@ -92,23 +92,23 @@ impl TextLayout {
         Ok(self.names.clone())
     }
 
-    fn check_width(&self, record: &Record) -> io::Result<()> {
+    fn check_width(&self, record: &TextRecord) -> io::Result<()> {
         let (found, wanted) = (record.cells.len(), self.names.len());
         let lacks_named = || self.names.iter().skip(found).any(|name| !self.has_header || !name.is_empty());
         if found == wanted || (record.used_width() <= wanted && !lacks_named()) {
             return Ok(());
         }
-        let (start, top) = (shown(record.cell(0).0), self.skipped_lines + 1);
+        let (start, top) = (show_value(record.cell(0).0), self.skipped_lines + 1);
         let cause = format!("the row that begins with {start} has {found} fields, and line {top} has {wanted}");
         Err(malformed(record.line, &format!("{cause}; --skip and --skip-footer leave out lines around the table")))
     }
 }
 
 /// The first rows, and the first error. A title may have any quotes, so the sample goes on after an error.
-fn sample(mut reader: DelimitedReader) -> (Vec<Record>, Option<io::Error>) {
+fn sample(mut reader: DelimitedReader) -> (Vec<TextRecord>, Option<io::Error>) {
     let (mut rows, mut byte_count, mut first_error) = (Vec::new(), 0, None);
     for _ in 0..SAMPLE_ROWS_MAX {
-        let mut record = Record::default();
+        let mut record = TextRecord::default();
         let read = reader.read(&mut record);
         byte_count += record.bytes.len();
         match read {
@@ -125,7 +125,7 @@ fn sample(mut reader: DelimitedReader) -> (Vec<Record>, Option<io::Error>) {
 }
 
 /// The number of rows with the width that covers most fields, and that width.
-fn usual_width(rows: &[Record]) -> (usize, usize) {
+fn usual_width(rows: &[TextRecord]) -> (usize, usize) {
     let mut widths: Vec<_> = rows.iter().map(|row| row.cells.len()).collect();
     widths.sort_unstable();
     let counts = widths.chunk_by(|a, b| a == b).map(|equal| (equal.len(), equal[0]));
@@ -133,7 +133,7 @@ fn usual_width(rows: &[Record]) -> (usize, usize) {
 }
 
 /// The first row of the table, and whether it has the names.
-fn find_top<'a>(rows: &'a [Record], options: &LoadOptions) -> io::Result<(&'a Record, bool)> {
+fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'a TextRecord, bool)> {
     let width = usual_width(rows).1;
     let body: Vec<_> = rows.iter().filter(|row| row.cells.len() == width).collect();
     let is_typed_column = |index: &usize| {
@@ -141,12 +141,12 @@ fn find_top<'a>(rows: &'a [Record], options: &LoadOptions) -> io::Result<(&'a Re
         values.map(|value| if is_typed(value) { 1 } else { -1 }).sum::<i32>() > 0
     };
     let typed: Vec<_> = (0..width).filter(is_typed_column).collect();
-    let has_data = |row: &Record| typed.iter().any(|index| is_typed(row.cell(*index).0));
+    let has_data = |row: &TextRecord| typed.iter().any(|index| is_typed(row.cell(*index).0));
     let is_label = |value: &[u8]| !is_missing(value) && !is_typed(value) && !options.is_null(value);
-    let label_count = |row: &Record| typed.iter().filter(|index| is_label(row.cell(**index).0)).count();
+    let label_count = |row: &TextRecord| typed.iter().filter(|index| is_label(row.cell(**index).0)).count();
 
     let used = body.iter().map(|row| row.used_width()).max().unwrap_or(0);
-    let is_full = |row: &Record| {
+    let is_full = |row: &TextRecord| {
         row.values().filter(|value| !value.is_empty()).count() * 2 > used && row.cells.len() + 1 >= width
     };
     let is_comment = |index: usize| {

@@ -56,6 +56,6 @@ pub(super) fn bad_file(message: impl Into<String>) -> SqlError {
 }
 
 /// A value in a message: short, quoted, and without control characters.
-pub(super) fn shown(value: &[u8]) -> String {
+pub(super) fn show_value(value: &[u8]) -> String {
     format!("{:?}", String::from_utf8_lossy(&value[..value.len().min(60)]))
 }

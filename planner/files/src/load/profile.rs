@@ -7,12 +7,12 @@ use meridian_pgtypes::ColumnBuilder;
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_proto::SqlType;
 
-use super::dates::{DateShape, ORDERS, has_clock, has_zone, is_time_of_day, write_reordered};
+use super::dates::{DATE_ORDERS, DateShape, has_clock, has_zone, is_time_of_day, write_reordered};
 use super::numbers::{NumberKind, is_code, parse, split_digits, write_number};
-use super::options::{LoadOptions, is_missing, shown};
+use super::options::{LoadOptions, is_missing, show_value};
 use super::record::CellKind;
 
-pub(super) const MARKS: [u8; 2] = *b".,";
+pub(super) const DECIMAL_MARKS: [u8; 2] = *b".,";
 /// Parsed values that a column holds before they are dropped.
 const HELD_VALUES_MAX: usize = 4096;
 
@@ -29,30 +29,30 @@ pub(super) enum ValueClass {
 }
 
 #[derive(Clone)]
-pub(super) struct Example {
+pub(super) struct ExampleValue {
     pub line: u64,
     pub value: String,
 }
 
 /// The readings that values with several spellings allow: decimal marks, or orders of dates.
 #[derive(Default)]
-pub(super) struct Readings {
+pub(super) struct PossibleReadings {
     /// A bit for each reading that some value excludes.
     pub excluded: u8,
     /// The first value that depends on the reading.
-    pub first: Option<Example>,
+    pub first: Option<ExampleValue>,
     /// The value that excluded the last reading.
-    pub conflict: Option<Example>,
+    pub conflict: Option<ExampleValue>,
 }
 
 #[derive(Default)]
 pub(super) struct ColumnProfile {
     /// Each class that occurs, with its count and its first value.
-    pub classes: Vec<(ValueClass, u64, Example)>,
+    pub classes: Vec<(ValueClass, u64, ExampleValue)>,
     /// A marker such as `NA`.
     pub marker: Option<String>,
-    pub marks: Readings,
-    pub orders: Readings,
+    pub marks: PossibleReadings,
+    pub orders: PossibleReadings,
     /// A bit for each [`NumberKind`], by decimal mark.
     pub number_kinds: [u8; 2],
     /// Least and greatest integer part.
@@ -72,13 +72,13 @@ impl ColumnProfile {
             return;
         }
         if !value[0].is_ascii_digit() && is_missing(value) {
-            self.marker.get_or_insert_with(|| shown(value));
+            self.marker.get_or_insert_with(|| show_value(value));
             return;
         }
         let class = self.classify(value.trim_ascii(), kind, line, options);
         match self.classes.iter_mut().find(|(known, ..)| *known == class) {
             Some((_, count, _)) => *count += 1,
-            None => self.classes.push((class, 1, Example { line, value: shown(value) })),
+            None => self.classes.push((class, 1, ExampleValue { line, value: show_value(value) })),
         }
     }
 
@@ -132,7 +132,7 @@ impl ColumnProfile {
             [b'.', fraction @ ..] if is_short && fraction.len() != 3 && split_digits(fraction).1.is_empty() => {
                 [Some(NumberKind::Float), None]
             }
-            _ => MARKS.map(|mark| {
+            _ => DECIMAL_MARKS.map(|mark| {
                 self.scratch.clear();
                 write_number(value, mark, &mut self.scratch)
             }),
@@ -140,7 +140,7 @@ impl ColumnProfile {
         if kinds == [None; 2] {
             return false;
         }
-        if rest.iter().any(|byte| MARKS.contains(byte)) {
+        if rest.iter().any(|byte| DECIMAL_MARKS.contains(byte)) {
             self.marks.add(kinds.map(|kind| kind.is_some()), value, line);
         }
         for (seen, kind) in self.number_kinds.iter_mut().zip(kinds) {
@@ -160,7 +160,7 @@ impl ColumnProfile {
         let is_date = match shape {
             DateShape::Unambiguous => times.push_text(value, &options.format).is_ok(),
             DateShape::Numbers(parts, rest) => {
-                let fits = ORDERS.map(|order| {
+                let fits = DATE_ORDERS.map(|order| {
                     self.scratch.clear();
                     write_reordered(parts, rest, order, &mut self.scratch);
                     (order != DateOrder::Ymd || (parts[0].len(), parts[2].len()) == (2, 2))
@@ -193,9 +193,9 @@ impl ColumnProfile {
     }
 }
 
-impl Readings {
+impl PossibleReadings {
     fn add<const COUNT: usize>(&mut self, fits: [bool; COUNT], value: &[u8], line: u64) {
-        let example = || Example { line, value: shown(value) };
+        let example = || ExampleValue { line, value: show_value(value) };
         self.first.get_or_insert_with(example);
         self.excluded |= (0..COUNT).fold(0, |bits, index| bits | (u8::from(!fits[index]) << index));
         if self.excluded.count_ones() as usize == COUNT {

@@ -9,7 +9,7 @@ pub(super) const RECORD_BYTES_MAX: usize = 64 << 20;
 pub(super) const COLUMNS_MAX: usize = 1600;
 
 #[derive(Clone, Default)]
-pub(super) struct Record {
+pub(super) struct TextRecord {
     /// The line where the row begins.
     pub line: u64,
     pub bytes: Vec<u8>,
@@ -25,7 +25,7 @@ pub(super) enum CellKind {
     JsonNested,
 }
 
-impl Record {
+impl TextRecord {
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.cells.clear();

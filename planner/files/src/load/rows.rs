@@ -13,8 +13,8 @@ use super::file::LoadFile;
 use super::input::BLOCK_BYTES;
 use super::layout::TextLayout;
 use super::numbers::{split_digits, write_number};
-use super::options::{EpochUnit, LoadOptions, bad_file, is_missing, shown};
-use super::record::{CellKind, Record};
+use super::options::{EpochUnit, LoadOptions, bad_file, is_missing, show_value};
+use super::record::{CellKind, TextRecord};
 
 #[derive(Clone, Debug)]
 pub struct TargetColumn {
@@ -25,7 +25,7 @@ pub struct TargetColumn {
 }
 
 /// How the values of one column are read.
-pub(super) struct Conversion {
+pub(super) struct ColumnConversion {
     pub position: usize,
     pub target: TargetColumn,
     pub mark: u8,
@@ -35,7 +35,7 @@ pub(super) struct Conversion {
 
 pub struct FileCopy {
     pub file: LoadFile,
-    pub(super) conversions: Vec<Conversion>,
+    pub(super) conversions: Vec<ColumnConversion>,
 }
 
 impl FileCopy {
@@ -76,7 +76,7 @@ impl FileCopy {
         let Some(layout) = &self.file.layout else { return Ok(()) };
         let mut value = Vec::new();
         self.for_rows(layout, options, |record| {
-            for conversion @ Conversion { target, .. } in &self.conversions {
+            for conversion @ ColumnConversion { target, .. } in &self.conversions {
                 value.clear();
                 let checked = conversion.write(record, options, &mut value).and_then(|is_value| match is_value {
                     true => {
@@ -105,7 +105,7 @@ impl FileCopy {
         &self,
         layout: &TextLayout,
         options: &LoadOptions,
-        mut visit: impl FnMut(&Record) -> Result<bool, SqlError>,
+        mut visit: impl FnMut(&TextRecord) -> Result<bool, SqlError>,
     ) -> Result<(), SqlError> {
         let (input, mut failure) = (&self.file.input, None);
         let read =
@@ -114,14 +114,14 @@ impl FileCopy {
         failure.map_or(Ok(()), Err)
     }
 
-    fn locate(&self, record: &Record, conversion: &Conversion, reason: &str) -> SqlError {
+    fn locate(&self, record: &TextRecord, conversion: &ColumnConversion, reason: &str) -> SqlError {
         bad_file(format!("{}, line {}, column {}: {reason}", self.file.input.name, record.line, conversion.target.name))
     }
 }
 
-impl Conversion {
+impl ColumnConversion {
     /// Appends the value in SQL's spelling. Returns false for NULL.
-    fn write(&self, record: &Record, options: &LoadOptions, out: &mut Vec<u8>) -> Result<bool, String> {
+    fn write(&self, record: &TextRecord, options: &LoadOptions, out: &mut Vec<u8>) -> Result<bool, String> {
         let (value, kind) = record.cell(self.position);
         match &self.target.sql_type {
             _ if kind == CellKind::Null || options.is_null(value) => return Ok(false),
@@ -134,7 +134,7 @@ impl Conversion {
             SqlType::Numeric(Some((_, scale))) => self.write_scaled(value, usize::try_from(*scale).ok(), out)?,
             SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(None) => self.write_scaled(value, None, out)?,
             SqlType::Date if has_clock(value) && !value.ends_with(b"00:00:00") => {
-                return Err(format!("a date would lose the time of {}", shown(value)));
+                return Err(format!("a date would lose the time of {}", show_value(value)));
             }
             SqlType::Date | SqlType::Timestamp | SqlType::Timestamptz => self.write_instant(value.trim_ascii(), out)?,
             _ => out.extend_from_slice(value),
@@ -151,14 +151,14 @@ impl Conversion {
                 out.extend_from_slice(value)
             }
             _ if write_number(value.trim_ascii(), self.mark, out).is_some() => {}
-            _ => return Err(format!("{} is not a number; --null reads it as NULL", shown(value))),
+            _ => return Err(format!("{} is not a number; --null reads it as NULL", show_value(value))),
         }
         if let Some(scale) = scale
             && let Some(point) = out[start..].iter().position(|byte| *byte == b'.')
             && let (fraction, []) = split_digits(&out[start + point + 1..])
         {
             if fraction.iter().skip(scale).any(|digit| *digit != b'0') {
-                return Err(format!("type {} would round {}", self.target.sql_type, shown(value)));
+                return Err(format!("type {} would round {}", self.target.sql_type, show_value(value)));
             }
             if scale == 0 {
                 out.truncate(start + point);
@@ -173,7 +173,7 @@ impl Conversion {
             (Some(DateShape::Numbers(parts, rest)), _) => write_reordered(parts, rest, self.order, out),
             (None, Some(unit)) => write_number(value, self.mark, &mut number)
                 .and_then(|_| unit.write_time(&number, out))
-                .ok_or_else(|| format!("{} is no time in {}", shown(value), unit.description()))?,
+                .ok_or_else(|| format!("{} is no time in {}", show_value(value), unit.description()))?,
             _ => out.extend_from_slice(value),
         }
         Ok(())

@@ -9,7 +9,7 @@ use meridian_proto::modifier::cut_name;
 use meridian_proto::time::US_PER_DAY;
 
 use super::file::{FileColumn, LoadFile, is_instant, sql_name};
-use super::inference::{ColumnInference, Evidence};
+use super::inference::{ColumnInference, ReadingEvidence};
 use super::numbers::NumberKind;
 use super::options::{LoadOptions, bad_file};
 use super::profile::widen;
@@ -39,11 +39,11 @@ impl TablePlan {
         if let Some(name) = named.find(|name| existing.is_none() && !is_known(name)) {
             return Err(bad_file(format!("no file has a column \"{name}\"")));
         }
-        let (mut notes, overall, is_new) = (BTreeSet::new(), Evidence::of(&files), existing.is_none());
+        let (mut notes, overall, is_new) = (BTreeSet::new(), ReadingEvidence::of(&files), existing.is_none());
         let columns = existing.map_or_else(|| infer_columns(&files, overall, options, &mut notes), Ok)?;
         let mut copies = Vec::new();
         for file in files {
-            let (evidence, mut conversions) = ([Evidence::of(from_ref(&file)), overall], Vec::new());
+            let (evidence, mut conversions) = ([ReadingEvidence::of(from_ref(&file)), overall], Vec::new());
             for column in &file.columns {
                 let target = find_target(&file, column, &columns, is_new)?.clone();
                 let mut inference = ColumnInference { file: &file, column, evidence, options, notes: &mut notes };
@@ -148,13 +148,13 @@ pub fn table_name(file_name: &str) -> String {
 
 fn infer_columns(
     files: &[LoadFile],
-    overall: Evidence,
+    overall: ReadingEvidence,
     options: &LoadOptions,
     notes: &mut BTreeSet<String>,
 ) -> Result<Vec<TargetColumn>, SqlError> {
     let (mut columns, mut wide): (Vec<(&str, Option<SqlType>)>, _) = (Vec::new(), BTreeSet::new());
     for file in files {
-        let evidence = [Evidence::of(from_ref(file)), overall];
+        let evidence = [ReadingEvidence::of(from_ref(file)), overall];
         for column in &file.columns {
             let own = ColumnInference { file, column, evidence, options, notes }.sql_type()?;
             let has_wide = column.profile.number_kinds.iter().any(|of| of & (1 << NumberKind::WideInteger as u8) != 0);

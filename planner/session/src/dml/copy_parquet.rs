@@ -24,7 +24,7 @@ use super::executor::WriteExecutor;
 use crate::stream::cancellable;
 
 /// A temporary file within `sql.temporary_files`.
-pub struct Spool {
+pub struct SpoolFile {
     file: Arc<dyn SpillFile>,
     writer: Box<dyn SpillWriter>,
 }
@@ -32,7 +32,7 @@ pub struct Spool {
 /// Encodes Parquet off the threads of connections.
 pub struct ParquetEncoder(Box<ParquetWriter>);
 
-impl Spool {
+impl SpoolFile {
     pub async fn append(mut self, bytes: Bytes) -> Result<Self, SqlError> {
         start_blocking(move || self.writer.write_all(&bytes).map(|()| self).map_err(io_error)).await
     }
@@ -55,9 +55,9 @@ impl ParquetEncoder {
 }
 
 impl WriteExecutor<'_> {
-    pub fn create_spool(&self) -> Result<Spool, SqlError> {
+    pub fn create_spool(&self) -> Result<SpoolFile, SqlError> {
         let file = self.session.gateway.runtime.disk_manager.create_tmp_file("COPY")?;
-        Ok(Spool { writer: file.open_writer()?, file })
+        Ok(SpoolFile { writer: file.open_writer()?, file })
     }
 
     pub fn parquet_encoder(
@@ -69,7 +69,7 @@ impl WriteExecutor<'_> {
     }
 
     /// Writes the rows of one file within the running COPY. `name` stands for the file in errors.
-    pub fn copy_parquet(&mut self, mut spool: Spool, name: String) -> BoxFuture<'_, Result<(), SqlError>> {
+    pub fn copy_parquet(&mut self, mut spool: SpoolFile, name: String) -> BoxFuture<'_, Result<(), SqlError>> {
         Box::pin(async move {
             let (budget, shown) = (self.parquet_budget(), name.clone());
             let open = move || Ok((ParquetFile::open(spool.open()?, &shown, budget)?, spool));
