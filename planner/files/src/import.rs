@@ -77,7 +77,9 @@ pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &Format) -
         }
         (Arrow::Date32 | Arrow::Date64, Sql::Date) => dates(array),
         (Arrow::Duration(_) | Arrow::Interval(_), Sql::Interval) => intervals(array),
-        (Arrow::List(_) | Arrow::LargeList(_), Sql::Array(element)) => lists(name, array, element, format),
+        (Arrow::List(_) | Arrow::LargeList(_), Sql::Array(element)) => {
+            lists(array, element, &|values| import(name, values, element, format))
+        }
         (given, _) => Err(SqlError::new(
             DATATYPE_MISMATCH,
             format!("column \"{name}\" is of type {wanted} but its values are {given}"),
@@ -169,7 +171,12 @@ fn intervals(array: &ArrayRef) -> Result<ArrayRef, SqlError> {
     Ok(Arc::new(intervals.as_primitive::<IntervalMonthDayNanoType>().unary::<_, IntervalMonthDayNanoType>(whole_us)))
 }
 
-fn lists(name: &str, array: &ArrayRef, element: &SqlType, format: &Format) -> Result<ArrayRef, SqlError> {
+/// `convert` gives the elements their type.
+pub(crate) fn lists(
+    array: &ArrayRef,
+    element: &SqlType,
+    convert: &dyn Fn(&ArrayRef) -> Result<ArrayRef, SqlError>,
+) -> Result<ArrayRef, SqlError> {
     let array = match array.data_type() {
         DataType::LargeList(item) => &cast(array, &DataType::List(Arc::clone(item)))?,
         _ => array,
@@ -177,7 +184,7 @@ fn lists(name: &str, array: &ArrayRef, element: &SqlType, format: &Format) -> Re
     let lists = array.as_list::<i32>();
     // A slice must not fail for the elements of other rows.
     let (start, end) = (lists.offsets()[0].as_usize(), lists.offsets()[lists.len()].as_usize());
-    let values = import(name, &lists.values().slice(start, end - start), element, format)?;
+    let values = convert(&lists.values().slice(start, end - start))?;
     let item = Arc::new(Field::new_list_field(element.arrow(), true));
     let offsets = OffsetBuffer::from_lengths(lists.offsets().lengths());
     Ok(Arc::new(ListArray::try_new(item, offsets, values, lists.nulls().cloned())?))

@@ -22,5 +22,5 @@ mod audit;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use dml::copy_parquet::{ParquetEncoder, Spool};
+pub use dml::copy_parquet::{ParquetEncoder, SpoolFile};
 pub use session::{Prepared, Session, TransactionStatus};

@@ -5,18 +5,22 @@ use std::time::Duration;
 
 use meridian_store::{KeyRing, Location, Purpose, S3Options, resolve_links};
 
+use super::keys::{Form, KEYS};
 use super::layers::Settings;
 use crate::failure::Failure;
 
 const KEY: &str = "files.urls";
-const PROTECTED: [&str; 7] =
-    ["node.data_dir", "node.certs", "backup.url", "restore.url", "tier.url", "backup.key_file", "restore.key_file"];
+const STORES: [&str; 3] = ["backup.url", "restore.url", "tier.url"];
 
 pub(super) fn prefixes(settings: &Settings, options: &S3Options) -> Result<Vec<Location>, Failure> {
     let timeout = Duration::from_millis(settings.count("backup.timeout"));
     let prefix = |url: &String| {
-        if let Some(key) = PROTECTED.iter().find(|key| overlap(url, &settings.text(key))) {
+        let paths = KEYS.iter().filter(|key| matches!(key.form, Form::Path)).map(|key| key.name);
+        if let Some(key) = paths.chain(STORES).find(|key| overlap(url, &settings.text(key))) {
             return Err(settings.refuse(KEY, &format!("must not overlap `{key}`")));
+        }
+        if settings.file().is_some_and(|file| overlap(url, &file.to_string_lossy())) {
+            return Err(settings.refuse(KEY, "must not contain the configuration file"));
         }
         let location = Location::parse(url, options, timeout);
         let location = location.map_err(|reason| settings.refuse(KEY, &format!("cannot be used: {reason}")))?;

@@ -179,6 +179,14 @@ impl Settings {
         }
     }
 
+    /// The configuration file, if it supplies any value.
+    pub(super) fn file(&self) -> Option<&Path> {
+        self.values.values().find_map(|(_, origin)| match origin {
+            Origin::File { path, .. } => Some(path.as_path()),
+            _ => None,
+        })
+    }
+
     /// The configuration file, if it supplies a secret and every user of the machine may read it.
     pub fn exposed_file(&self) -> Option<&Path> {
         let file = self.values.values().find_map(|entry| match entry {
@@ -343,11 +351,13 @@ fn from_text(key: &Key, text: &str) -> Result<Value, String> {
         }
         Form::Flag => text.parse().map(Value::Flag).map_err(|_| format!("wants true or false, not \"{text}\"")),
         // The error must not repeat the text, and `config show` must not get to it.
-        Form::Url | Form::Urls if text.contains(['@', '?']) && !text.starts_with("file:///") => {
+        Form::Url if text.contains(['@', '?']) && !text.starts_with("file:///") => {
             Err("wants a URL without credentials or parameters".to_owned())
         }
         Form::Urls => {
-            Ok(Value::List(text.split(',').map(str::trim).filter(|url| !url.is_empty()).map(str::to_owned).collect()))
+            let urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
+            let check = |url: &str| from_text(&Key { form: Form::Url, ..*key }, url).map(|_| url.to_owned());
+            urls.map(check).collect::<Result<_, _>>().map(Value::List)
         }
         Form::Url => Ok(Value::Text(text.to_owned())),
         Form::Secret if text.is_empty() => Ok(Value::Text(String::new())),

@@ -3,6 +3,7 @@
 mod pages;
 mod schema;
 mod values;
+mod json;
 mod reader;
 mod writer;
 

@@ -21,6 +21,7 @@ use parquet::basic::{ConvertedType, LogicalType, Type as PhysicalType};
 use parquet::errors::ParquetError;
 use parquet::schema::types::Type;
 
+use super::json::to_json;
 use super::pages::{CheckedPages, MemoryBudget};
 use super::schema::{annotate, map_columns};
 use super::values::convert;
@@ -45,6 +46,10 @@ pub struct ParquetColumn {
     pub name: String,
     /// The type that holds all its values.
     pub sql_type: SqlType,
+    /// Whether its times are finer than SQL's.
+    pub has_nanoseconds: bool,
+    /// The types of its primitive parts, depth first.
+    leaves: Vec<SqlType>,
 }
 
 pub struct ParquetRows {
@@ -137,8 +142,12 @@ impl ParquetRows {
     fn convert_batch(&mut self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
         let (mut fields, mut arrays) = (Vec::new(), Vec::new());
         for ((position, wanted), array) in self.targets.iter().zip(batch.columns()) {
-            let ParquetColumn { name, sql_type } = &self.file.columns[*position];
-            let convert = |array: &ArrayRef| convert(name, array, sql_type, wanted, &self.format);
+            let ParquetColumn { name, sql_type, leaves, .. } = &self.file.columns[*position];
+            let is_json = *sql_type == SqlType::Jsonb || matches!(wanted, SqlType::Json | SqlType::Jsonb);
+            let convert = |array: &ArrayRef| match is_json && array.data_type().is_nested() {
+                true => convert(name, &to_json(name, array, leaves)?, &SqlType::Jsonb, wanted, &self.format),
+                false => convert(name, array, sql_type, wanted, &self.format),
+            };
             let converted = convert(array).map_err(|error| {
                 let row = (0..array.len()).find(|row| convert(&array.slice(*row, 1)).is_err()).unwrap_or(0);
                 error.with_context(format!("{}, row {}, column {name}", self.place(), self.row_count + row + 1))
@@ -162,9 +171,7 @@ fn footer_bytes(file: &File) -> Option<usize> {
 fn read_metadata(file: &File) -> Result<(ArrowReaderMetadata, Vec<ParquetColumn>), ParquetError> {
     let stored = ArrowReaderMetadata::load(file, ArrowReaderOptions::new())?;
     let roots = stored.parquet_schema().root_schema().get_fields();
-    let columns = stored.schema().fields().iter().zip(roots);
-    let columns =
-        columns.map(|(field, root)| ParquetColumn { name: field.name().clone(), sql_type: type_of(field, root) });
+    let columns = stored.schema().fields().iter().zip(roots).map(|(field, root)| describe(field, root));
     // The crate drops the months of an INTERVAL, so its bytes are read instead.
     let plain = map_columns(stored.parquet_schema(), |_, root| match root.is_primitive() {
         _ if !has_interval(root) => Ok(Arc::clone(root)),
@@ -175,6 +182,40 @@ fn read_metadata(file: &File) -> Result<(ArrowReaderMetadata, Vec<ParquetColumn>
         stored.schema().fields().iter().zip(roots).map(|(field, root)| decoded_as(field, root)).collect();
     let options = ArrowReaderOptions::new().with_parquet_schema(Arc::new(plain));
     Ok((ArrowReaderMetadata::load(file, options.with_schema(Arc::new(Schema::new(fields))))?, columns.collect()))
+}
+
+fn describe(field: &Field, root: &Type) -> ParquetColumn {
+    let (mut fields, mut primitives) = (Vec::new(), Vec::new());
+    add_leaf_fields(field, &mut fields);
+    add_primitives(root, &mut primitives);
+    let has_nanoseconds = fields.iter().any(|leaf| match leaf.data_type() {
+        DataType::Timestamp(unit, _) | DataType::Time64(unit) | DataType::Duration(unit) => {
+            *unit == TimeUnit::Nanosecond
+        }
+        _ => false,
+    });
+    let leaves = fields.iter().zip(primitives).map(|(leaf, primitive)| type_of(leaf, primitive)).collect();
+    ParquetColumn { name: field.name().clone(), sql_type: type_of(field, root), has_nanoseconds, leaves }
+}
+
+fn add_leaf_fields<'a>(field: &'a Field, leaves: &mut Vec<&'a Field>) {
+    match field.data_type() {
+        DataType::Struct(parts) => parts.iter().for_each(|part| add_leaf_fields(part, leaves)),
+        DataType::List(part)
+        | DataType::LargeList(part)
+        | DataType::FixedSizeList(part, _)
+        | DataType::Map(part, _) => {
+            add_leaf_fields(part, leaves);
+        }
+        _ => leaves.push(field),
+    }
+}
+
+fn add_primitives<'a>(column: &'a Type, leaves: &mut Vec<&'a Type>) {
+    match column {
+        Type::PrimitiveType { .. } => leaves.push(column),
+        Type::GroupType { fields, .. } => fields.iter().for_each(|part| add_primitives(part, leaves)),
+    }
 }
 
 fn has_leaf(column: &Type, is_wanted: &impl Fn(&Type) -> bool) -> bool {
@@ -226,9 +267,7 @@ fn type_of(field: &Field, root: &Type) -> SqlType {
         _ if has(LogicalType::Json) || root.get_basic_info().converted_type() == ConvertedType::JSON => SqlType::Jsonb,
         _ if has(LogicalType::Uuid) => SqlType::Uuid,
         DataType::FixedSizeBinary(_) => SqlType::Bytea,
-        DataType::UInt16 => SqlType::Int4,
-        DataType::UInt32 => SqlType::Int8,
-        DataType::UInt64 => SqlType::Numeric(Some((20, 0))),
+
         _ => natural_type(field).unwrap_or(SqlType::Text),
     }
 }

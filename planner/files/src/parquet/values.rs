@@ -2,19 +2,15 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, StringBuilder};
+use arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, ListArray};
 use arrow::compute::{CastOptions, cast, cast_with_options};
-use arrow::datatypes::{
-    DataType, Field, FieldRef, IntervalMonthDayNano, TimeUnit, TimestampMicrosecondType, TimestampNanosecondType,
-};
-use arrow::error::ArrowError;
-use arrow::json::writer::{Encoder, EncoderFactory, EncoderOptions, NullableEncoder, make_encoder};
+use arrow::datatypes::{DataType, Int64Type, IntervalMonthDayNano, TimeUnit};
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{CHARACTER_NOT_IN_REPERTOIRE, DATATYPE_MISMATCH};
+use meridian_proto::sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
 
-use crate::import::{from_texts, import, to_texts};
+use crate::import::{from_texts, import, lists, to_texts};
 
 /// `own` is the column's type in the file.
 pub(super) fn convert(
@@ -30,7 +26,6 @@ pub(super) fn convert(
     let through_text = || from_texts(&to_texts(&convert(name, array, own, own, format)?, own), wanted, format);
     match (array.data_type(), wanted) {
         (Arrow::Dictionary(_, values), _) => again(cast(array, values)?),
-        (given, Sql::Json | Sql::Jsonb) if given.is_nested() => again(to_json(array)?),
         (Arrow::FixedSizeList(item, _), _) => again(cast(array, &Arrow::List(Arc::clone(item)))?),
         (Arrow::FixedSizeBinary(_), _) if *own == Sql::Interval => again(intervals(array)),
         (Arrow::FixedSizeBinary(_), _) if *own == Sql::Bytea && *wanted != Sql::Uuid => {
@@ -39,17 +34,50 @@ pub(super) fn convert(
         // Several writers store strings without saying that they are UTF-8.
         (Arrow::Binary | Arrow::LargeBinary | Arrow::BinaryView, _) if *wanted != Sql::Bytea => again(strings(array)?),
         (Arrow::Timestamp(TimeUnit::Nanosecond, zone), _) => {
-            let rounded =
-                array.as_primitive::<TimestampNanosecondType>().unary::<_, TimestampMicrosecondType>(round_ns);
-            again(Arc::new(rounded.with_timezone_opt(zone.clone())))
+            again(map_counts(array, &Arrow::Timestamp(TimeUnit::Microsecond, zone.clone()), round_ns)?)
+        }
+        (Arrow::Time64(TimeUnit::Nanosecond), _) => again(map_counts(array, &Sql::Time.arrow(), round_ns)?),
+        (Arrow::Duration(TimeUnit::Nanosecond), _) => {
+            again(map_counts(array, &Arrow::Duration(TimeUnit::Microsecond), round_ns)?)
+        }
+        (Arrow::List(_) | Arrow::LargeList(_), Sql::Array(element)) => {
+            lists(array, element, &|values| convert(name, values, own.innermost(), element, format))
         }
         (Arrow::Timestamp(_, None), Sql::Timestamptz) if !format.time_zone.rules().is_utc() && own != wanted => {
             through_text()
         }
         (Arrow::Date32 | Arrow::Date64, Sql::Timestamp | Sql::Timestamptz) if *own == Sql::Date => through_text(),
         (given, _) if is_string && !given.is_string() && own != wanted => through_text(),
+        (Arrow::Timestamp(TimeUnit::Microsecond, _) | Arrow::Date32, _) => {
+            import(name, &with_negative_infinity(array, false)?, wanted, format)
+        }
         _ => import(name, array, wanted, format),
     }
+}
+
+/// DuckDB's `-infinity` is the negated `infinity`, one above ours, and it reads ours as a time. Files get DuckDB's.
+pub(super) fn with_negative_infinity(array: &ArrayRef, is_for_file: bool) -> Result<ArrayRef, SqlError> {
+    let ours = match array.data_type() {
+        DataType::Date32 => i32::MIN.into(),
+        DataType::Timestamp(..) => i64::MIN,
+        DataType::List(item) if item.data_type().is_temporal() => {
+            let lists = array.as_list::<i32>();
+            let values = with_negative_infinity(lists.values(), is_for_file)?;
+            return Ok(Arc::new(ListArray::try_new(
+                Arc::clone(item),
+                lists.offsets().clone(),
+                values,
+                lists.nulls().cloned(),
+            )?));
+        }
+        _ => return Ok(Arc::clone(array)),
+    };
+    map_counts(array, array.data_type(), |count| if count <= ours + 1 { ours + i64::from(is_for_file) } else { count })
+}
+
+fn map_counts(array: &ArrayRef, wanted: &DataType, map: impl Fn(i64) -> i64) -> Result<ArrayRef, SqlError> {
+    let counts = cast(array, &DataType::Int64)?.as_primitive::<Int64Type>().unary::<_, Int64Type>(map);
+    Ok(cast(&counts, wanted)?)
 }
 
 /// Rounds halves to even, as the parser of timestamps does.
@@ -71,53 +99,4 @@ fn intervals(array: &ArrayRef) -> ArrayRef {
         Some(IntervalMonthDayNano::new(i32::from_le_bytes(months), i32::from_le_bytes(days), ns))
     };
     Arc::new(array.as_fixed_size_binary().iter().map(|bytes| interval(bytes?)).collect::<IntervalMonthDayNanoArray>())
-}
-
-fn to_json(array: &ArrayRef) -> Result<ArrayRef, SqlError> {
-    let field = Arc::new(Field::new("", array.data_type().clone(), true));
-    let options = EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(JsonFloats));
-    let mut encoder = make_encoder(&field, array, &options)
-        .map_err(|error| SqlError::new(DATATYPE_MISMATCH, format!("the values have no JSON form: {error}")))?;
-    let (mut documents, mut document) = (StringBuilder::new(), Vec::new());
-    for row in 0..array.len() {
-        if encoder.is_null(row) {
-            documents.append_null();
-            continue;
-        }
-        document.clear();
-        encoder.encode(row, &mut document);
-        documents.append_value(String::from_utf8_lossy(&document));
-    }
-    Ok(Arc::new(documents.finish()))
-}
-
-/// Writes NaN and the infinities as strings, like `to_jsonb`. Arrow would write null.
-#[derive(Debug)]
-struct JsonFloats;
-
-struct FloatStrings(ArrayRef);
-
-impl EncoderFactory for JsonFloats {
-    fn make_default_encoder<'a>(
-        &self,
-        _: &'a FieldRef,
-        array: &'a dyn Array,
-        _: &'a EncoderOptions,
-    ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
-        let sql_type = match array.data_type() {
-            DataType::Float16 | DataType::Float32 => SqlType::Float4,
-            DataType::Float64 => SqlType::Float8,
-            _ => return Ok(None),
-        };
-        let strings = to_texts(&cast(array, &sql_type.arrow())?, &sql_type);
-        Ok(Some(NullableEncoder::new(Box::new(FloatStrings(strings)), array.nulls().cloned())))
-    }
-}
-
-impl Encoder for FloatStrings {
-    fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
-        let value = self.0.as_string::<i32>().value(row).as_bytes();
-        let quote = (!value.last().is_some_and(u8::is_ascii_digit)).then_some(&b'"');
-        out.extend(quote.into_iter().chain(value).chain(quote));
-    }
 }

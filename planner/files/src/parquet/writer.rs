@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{Schema, SchemaRef};
 use bytes::Bytes;
+use meridian_pgtypes::Format;
 use meridian_planner_base::copy_file::{ParquetCodec, ParquetOptions};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
@@ -18,7 +19,9 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties};
 
 use super::pages::MemoryBudget;
 use super::schema::{annotate, map_columns};
+use super::values::with_negative_infinity;
 use crate::export::{export_as, sent_as};
+use crate::import::{from_texts, to_texts};
 
 /// Memory at which a row group ends. Its encoded copy doubles that for a moment.
 const GROUP_BYTES_MAX: usize = 64 << 20;
@@ -53,7 +56,7 @@ impl ParquetWriter {
     /// Adds rows, and returns the bytes of the row groups that they complete.
     pub fn write(&mut self, rows: &RecordBatch) -> Result<Bytes, SqlError> {
         let arrays = rows.columns().iter().zip(&self.types);
-        let arrays = arrays.map(|(array, sql_type)| export_as(array, sql_type, &written_as(sql_type)));
+        let arrays = arrays.map(|(array, sql_type)| file_values(array, sql_type));
         let rows = RecordBatch::try_new(Arc::clone(&self.schema), arrays.collect::<Result<_, _>>()?)?;
         self.writer.write(&rows).map_err(failed)?;
         let held_bytes = self.writer.memory_size();
@@ -77,6 +80,14 @@ fn check_names(columns: &[OutputColumn]) -> Result<(), SqlError> {
         None if columns.is_empty() => Err(SqlError::unsupported("a Parquet file needs at least one column")),
         None => Ok(()),
     }
+}
+
+fn file_values(array: &ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {
+    // A stored composite lacks the NULL fields at its end, and could not be read back without them.
+    if sql_type.record().is_some() {
+        return from_texts(&to_texts(array, sql_type), &written_as(sql_type), &Format::default());
+    }
+    with_negative_infinity(&export_as(array, sql_type, &written_as(sql_type))?, true)
 }
 
 fn written_as(sql_type: &SqlType) -> SqlType {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use futures::TryStreamExt;
 use meridian_pgtypes::Encoding;
-use meridian_pgtypes::copy::{CopyDecoder, CopyEncoder};
+use meridian_pgtypes::copy::{CopyDecoder, CopyEncoder, CopyFormat};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{CopyIn, Outcome};
 use meridian_planner_syntax::statement::{CopyFrom, CopyTo};
@@ -76,7 +76,7 @@ impl WriteExecutor<'_> {
     }
 
     async fn write_rows(&mut self, outcome: Outcome, mut file: FileWriter) -> Result<Outcome, SqlError> {
-        let Outcome::CopyOut { options, parquet, columns, mut rows } = outcome else { return Ok(outcome) };
+        let Outcome::CopyOut { options, parquet, mut columns, mut rows } = outcome else { return Ok(outcome) };
         let mut row_count = 0;
         if let Some(parquet) = parquet {
             let mut encoder = self.parquet_encoder(&columns, parquet)?;
@@ -88,6 +88,8 @@ impl WriteExecutor<'_> {
             }
             file.write(&encoder.finish().await?).await?;
         } else {
+            let binary = vec![options.format == CopyFormat::Binary; columns.len()];
+            let mut rows = self.session.in_binary_form(&mut columns, &binary, rows);
             let columns: Vec<_> = columns.into_iter().map(|column| (column.name, column.sql_type)).collect();
             let (encoding, mut lines) = (options.encoding.unwrap_or_default(), Vec::new());
             let mut encoder = CopyEncoder::new(options, &columns, self.session.format());
