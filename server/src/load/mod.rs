@@ -20,7 +20,7 @@ use crate::import::connection::{Server, Tried, literal};
 use crate::import::progress;
 use crate::output::print_line;
 pub use arguments::LoadArgs;
-use target::TargetTable;
+use target::{TargetTable, describe};
 
 pub const EXAMPLES: &str = "\
 Each file loads whole or not at all. The same command resumes, and skips the files that are loaded.
@@ -155,5 +155,5 @@ fn comment(text: &str) -> Result<(), Failure> {
 }
 
 fn failed(error: SqlError) -> Failure {
-    Failure::failed(error.context.into_iter().chain([error.message]).collect::<Vec<_>>().join(": "))
+    Failure::failed(describe(error))
 }

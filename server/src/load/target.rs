@@ -1,9 +1,10 @@
 //! The table of a load. Each file is one transaction, which also notes the file's hash.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use futures::SinkExt;
+use meridian_planner::SqlError;
 use meridian_planner_files::load::{FileCopy, LoadOptions, TargetColumn};
 use meridian_proto::SqlType;
 use tokio::runtime::Handle;
@@ -18,6 +19,9 @@ const LEDGER: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'
 const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), format_type(atttypid, NULL), attnotnull
     FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
+const ENUM_LABELS: &str = "SELECT attname::text, array_agg(enumlabel::text)
+    FROM pg_attribute JOIN pg_enum ON enumtypid = atttypid WHERE attrelid = to_regclass($1::text) GROUP BY 1";
+
 pub(super) struct TargetTable<'a> {
     client: &'a Client,
     name: &'a str,
@@ -26,6 +30,7 @@ pub(super) struct TargetTable<'a> {
     /// `None` for a table that does not exist yet.
     pub columns: Option<Vec<TargetColumn>>,
     pub loaded_hashes: HashSet<String>,
+    enum_labels: HashMap<String, Vec<String>>,
 }
 
 impl<'a> TargetTable<'a> {
@@ -37,7 +42,9 @@ impl<'a> TargetTable<'a> {
             is_not_null: row.get(3),
         });
         let columns = (!rows.is_empty()).then(|| columns.collect());
-        let mut table = Self { client, name, ledger: None, columns, loaded_hashes: HashSet::new() };
+        let enums = client.query(ENUM_LABELS, &[&name]).await.tried(&format!("look up the enums of {name}"))?;
+        let enum_labels = enums.iter().map(|row| (row.get(0), row.get(1))).collect();
+        let mut table = Self { client, name, ledger: None, columns, loaded_hashes: HashSet::new(), enum_labels };
         match table.open_ledger().await {
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(table),
             opened => opened.tried("read the list of loaded files").map(|()| table),
@@ -61,7 +68,8 @@ impl<'a> TargetTable<'a> {
         let row_count = self.send(copy, options).await?.map_err(|error| {
             let is_of_value =
                 error.code().is_some_and(|of| of.code().starts_with("22") || *of == SqlState::NOT_NULL_VIOLATION);
-            let located = is_of_value.then(|| copy.check_values(options).err()).flatten().map(|error| error.message);
+            let located =
+                is_of_value.then(|| copy.check_with_enums(&self.enum_labels, options).err()).flatten().map(describe);
             let detail = error.as_db_error().and_then(|error| error.detail()).unwrap_or_default();
             Failure::failed(
                 located.unwrap_or_else(|| format!("could not load {}: {} {detail}", input.name, reason(&error))),
@@ -86,7 +94,7 @@ impl<'a> TargetTable<'a> {
                 sent.is_ok()
             })
         });
-        written.map_err(|error| Failure::failed(error.message))?;
+        written.map_err(|error| Failure::failed(describe(error)))?;
         Ok(match sent {
             Ok(()) => sink.as_mut().finish().await,
             Err(error) => Err(error),
@@ -109,4 +117,9 @@ impl<'a> TargetTable<'a> {
         self.ledger = Some(ledger);
         Ok(())
     }
+}
+
+/// The place of an error, then its message.
+pub(super) fn describe(error: SqlError) -> String {
+    error.context.into_iter().chain([error.message]).collect::<Vec<_>>().join(": ")
 }

@@ -10,6 +10,8 @@ use super::options::EpochUnit;
 
 pub(super) const DATE_ORDERS: [DateOrder; 3] = [DateOrder::Mdy, DateOrder::Dmy, DateOrder::Ymd];
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
+/// Days since 1899-12-30 that may be a spreadsheet's dates: from 1970 to 2064.
+pub(super) const LIKELY_SPREADSHEET_DAYS: std::ops::Range<i64> = 25_569..60_000;
 /// Seconds since 1970 that count as times when nobody says so: from 1990 to 2100.
 const LIKELY_SECONDS: std::ops::Range<f64> = 631e6..4102e6;
 
@@ -62,6 +64,29 @@ pub(super) fn write_reordered([a, b, c]: [&[u8]; 3], rest: &[u8], order: DateOrd
     }
 }
 
+/// Whether digits are a time like 20240131 or 202401311200. Earlier years of ten digits would be today's epoch times.
+pub(super) fn is_compact(value: &[u8]) -> bool {
+    let year_min = if value.len() == 8 { 1700 } else { 1900 };
+    let is_within =
+        |(digits, (min, max)): (&[u8], (u16, u16))| parse::<u16>(digits).is_some_and(|of| (min..=max).contains(&of));
+    matches!(value.len(), 8 | 10 | 12 | 14)
+        && split_digits(value).1.is_empty()
+        && is_within((&value[..4], (year_min, 2100)))
+        && value[4..].chunks(2).zip([(1, 12), (1, 31), (0, 23), (0, 59), (0, 59)]).all(is_within)
+}
+
+/// Appends a value that [`is_compact`] accepts.
+pub(super) fn write_compact(value: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(&value[..4]);
+    for (digits, separator) in value[4..].chunks(2).zip(b"-- ::") {
+        out.push(*separator);
+        out.extend_from_slice(digits);
+    }
+    if value.len() == 10 {
+        out.extend_from_slice(b":00");
+    }
+}
+
 /// Whether more follows the date.
 pub(super) fn has_clock(value: &[u8]) -> bool {
     value.contains(&b':') || number_count(value) > 3 || (value.len() > 8 && split_digits(value).0.len() == 8)
@@ -77,10 +102,17 @@ pub(super) fn is_time_of_day(value: &[u8]) -> bool {
     matches!(value, [_, _, b':', _, _] | [_, _, b':', _, _, b':', ..] | [_, b':', _, _, b':', ..]) && !has_zone(value)
 }
 
-/// Whether a column's name says that its numbers are times.
-pub(super) fn is_time_name(name: &str) -> bool {
-    ["t", "ts", "dt", "created", "updated"].contains(&name)
-        || name.split('_').any(|word| ["time", "timestamp", "datetime", "date", "epoch", "unix", "ts"].contains(&word))
+/// Whether a column's label says that its numbers are times. `openTime` has the same words as `open_time`.
+pub(super) fn is_time_label(label: &str) -> bool {
+    const WORDS: [&str; 9] = ["time", "timestamp", "datetime", "date", "day", "datum", "epoch", "unix", "ts"];
+    let (mut name, mut is_after_lowercase) = (String::new(), false);
+    for letter in label.chars() {
+        name.extend((is_after_lowercase && letter.is_uppercase()).then_some('_'));
+        name.push(if letter.is_alphanumeric() { letter.to_ascii_lowercase() } else { '_' });
+        is_after_lowercase = letter.is_lowercase();
+    }
+    ["t", "dt", "created", "updated"].contains(&name.as_str())
+        || name.split('_').any(|word| WORDS.contains(&word))
         || name.ends_with("_at")
 }
 

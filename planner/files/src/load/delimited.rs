@@ -46,12 +46,14 @@ impl DelimitedReader {
             if self.has_quotes && bytes[start] == b'"' {
                 at = self.read_quoted(record, start + 1)?;
             } else {
+                let is_indented = start > at && self.delimiter != b' ';
                 at = start;
                 while !self.ends_field(bytes[at]) {
                     at += 1;
                 }
                 let end = start + bytes[start..at].trim_ascii_end().len();
-                record.cells.push((start..end, if start == end { CellKind::Null } else { CellKind::Untyped }));
+                let kind = if is_indented || end < at { CellKind::Trimmed } else { CellKind::Untyped };
+                record.cells.push((start..end, if start == end { CellKind::Null } else { kind }));
                 is_all_quoted = false;
             }
             if record.bytes[at] != self.delimiter {

@@ -6,11 +6,17 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::cut_name;
 
+use super::dates::is_time_label;
 use super::input::InputFile;
 use super::layout::TextLayout;
 use super::options::{LoadOptions, bad_file};
-use super::profile::ColumnProfile;
+use super::parquet_records::for_records;
+use super::profile::{ColumnProfile, ValueSpelling};
+use super::record::TextRecord;
 use crate::parquet::{MemoryBudget, ParquetFile};
+
+/// Names that no table may use. A file's `xmin` becomes `xmin_2`.
+const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"];
 
 pub struct LoadFile {
     pub input: InputFile,
@@ -18,6 +24,9 @@ pub struct LoadFile {
     /// `None` for Parquet.
     pub(super) layout: Option<TextLayout>,
     pub(super) columns: Vec<FileColumn>,
+    /// The line of a last row that looks like the totals of the others.
+    pub(super) totals_line: Option<u64>,
+    budget: MemoryBudget,
 }
 
 #[derive(Default)]
@@ -35,9 +44,9 @@ pub(super) struct FileColumn {
 
 impl LoadFile {
     pub fn read(input: InputFile, options: &LoadOptions, budget: MemoryBudget) -> Result<Self, SqlError> {
-        let mut file = Self { input, row_count: 0, layout: None, columns: Vec::new() };
-        match file.input.parquet().map_err(|error| file.input.unreadable(&error))? {
-            Some(parquet) => file.read_parquet(ParquetFile::open(parquet, &file.input.name, budget)?, options)?,
+        let mut file = Self { input, row_count: 0, layout: None, columns: Vec::new(), totals_line: None, budget };
+        match file.open_parquet()? {
+            Some(parquet) => file.read_parquet(parquet, options)?,
             None => file.read_text(options).map_err(|error| file.input.unreadable(&error))?,
         }
         if file.columns.is_empty() {
@@ -59,6 +68,16 @@ impl LoadFile {
         }
     }
 
+    pub(super) fn open_parquet(&self) -> Result<Option<ParquetFile>, SqlError> {
+        let file = self.input.parquet().map_err(|error| self.input.unreadable(&error))?;
+        file.map(|file| ParquetFile::open(file, &self.input.name, self.budget.clone())).transpose()
+    }
+
+    pub(super) fn bad_value(&self, line: u64, column: &str, reason: &str) -> SqlError {
+        let unit = if self.layout.is_some() { "line" } else { "row" };
+        bad_file(format!("{}, {unit} {line}, column {column}: {reason}", self.input.name))
+    }
+
     fn read_text(&mut self, options: &LoadOptions) -> std::io::Result<()> {
         let (layout, mut profiles) = (TextLayout::detect(&self.input, options)?, Vec::new());
         let labels = layout.for_rows(&self.input, options, |record| {
@@ -68,6 +87,7 @@ impl LoadFile {
                 profile.add(value, kind, record.line, options);
             }
             self.row_count += 1;
+            self.totals_line = is_totals(record).then_some(record.line);
             true
         })?;
         profiles.resize_with(labels.len(), ColumnProfile::default);
@@ -76,7 +96,7 @@ impl LoadFile {
             let name = Some(sql_name(&label)).filter(|name| !name.is_empty());
             let name = name.unwrap_or_else(|| format!("column{}", position + 1));
             let has_nulls = profile.value_count() < self.row_count;
-            if !label.is_empty() || profile.value_count() > 0 || profile.marker.is_some() {
+            if !label.is_empty() || profile.value_count() > 0 || !profile.markers.is_empty() {
                 self.columns.push(FileColumn { position, label, name, declared: None, has_nulls, profile });
             }
         }
@@ -84,24 +104,50 @@ impl LoadFile {
         Ok(())
     }
 
-    /// Only the times are decoded, for the choice of the time column and the chunk interval.
+    /// Decodes only the columns that may have times, for the choice of the time column and the chunk interval.
     fn read_parquet(&mut self, file: ParquetFile, options: &LoadOptions) -> Result<(), SqlError> {
         self.row_count = file.row_count();
-        let mut times = Vec::new();
-        for (position, column) in file.columns.iter().enumerate() {
-            times.extend(is_instant(&column.sql_type).then_some((position, SqlType::Timestamptz)));
-            let (label, name, declared) =
-                (column.name.clone(), column.name.to_lowercase(), Some(column.sql_type.clone()));
-            self.columns.push(FileColumn { position, label, name, declared, ..FileColumn::default() });
+        let mut read = Vec::new();
+        for (position, own) in file.columns.iter().enumerate() {
+            let (label, name, declared) = (own.name.clone(), own.name.to_lowercase(), Some(own.sql_type.clone()));
+            let mut column = FileColumn { position, label, name, declared, ..FileColumn::default() };
+            column.profile.add_spelling(ValueSpelling::Nanoseconds, own.has_nanoseconds);
+            column.profile.add_spelling(ValueSpelling::Zone, own.sql_type == SqlType::Timestamptz);
+            let lacks_zone = matches!(own.sql_type, SqlType::Timestamp | SqlType::Date);
+            column.profile.add_spelling(ValueSpelling::NoZone, lacks_zone);
+            let may_have_times = is_time_label(&column.label)
+                || column.is_time_column(options)
+                || column.given_type(options).is_some_and(is_instant);
+            if is_instant(&own.sql_type) {
+                read.push((position, SqlType::Timestamptz));
+            } else if may_have_times && may_spell_times(&own.sql_type) {
+                read.push((position, own.sql_type.clone()));
+            }
+            self.columns.push(column);
         }
-        let mut rows = file.rows(times.clone(), options.format.clone());
-        while !times.is_empty()
+        let (times, spelled): (Vec<_>, Vec<_>) = (0..read.len()).partition(|index| is_instant(&read[*index].1));
+        let types: Vec<_> = spelled.iter().map(|index| read[*index].clone()).collect();
+        let (mut rows, mut record) = (file.rows(read.clone(), options.format.clone()), TextRecord::default());
+        while !read.is_empty()
             && let Some(batch) = rows.next_batch()?
         {
-            for ((position, _), array) in times.iter().zip(batch.columns()) {
-                self.columns[*position].has_nulls |= array.null_count() > 0;
-                self.columns[*position].profile.add_times(array);
+            for index in &times {
+                let column = &mut self.columns[read[*index].0];
+                column.has_nulls |= batch.column(*index).null_count() > 0;
+                column.profile.add_times(batch.column(*index));
             }
+            for_records(&batch.project(&spelled)?, &types, &mut record, |record| {
+                for (position, _) in &types {
+                    let (value, kind) = record.cell(*position);
+                    self.columns[*position].profile.add(value, kind, record.line, options);
+                }
+                !types.is_empty()
+            });
+        }
+        for (position, _) in types {
+            let column = &mut self.columns[position];
+            column.profile.finish();
+            column.has_nulls = column.profile.value_count() < self.row_count;
         }
         Ok(())
     }
@@ -112,7 +158,7 @@ impl LoadFile {
         for column in &self.columns {
             labels.entry(column.name.clone()).or_default().insert(column.label.clone());
         }
-        let mut taken = HashSet::new();
+        let mut taken = HashSet::from(SYSTEM_COLUMNS.map(str::to_owned));
         for column in &mut self.columns {
             let keeps_label = labels[&column.name].len() > 1 && !column.label.is_empty();
             let stem = cut_name(if keeps_label { &column.label } else { &column.name }).to_owned();
@@ -127,10 +173,29 @@ impl FileColumn {
     pub(super) fn is_named(&self, name: &str) -> bool {
         self.name == name || self.label == name
     }
+
+    pub(super) fn is_time_column(&self, options: &LoadOptions) -> bool {
+        options.time_column.as_ref().is_some_and(|chosen| self.is_named(chosen))
+    }
+
+    /// The type that `--type` gives.
+    pub(super) fn given_type<'a>(&self, options: &'a LoadOptions) -> Option<&'a SqlType> {
+        options.types.iter().find(|(name, _)| self.is_named(name)).map(|(_, given)| given)
+    }
 }
 
 pub(super) fn is_instant(sql_type: &SqlType) -> bool {
     matches!(sql_type, SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date)
+}
+
+/// Whether Parquet's values of this type can be epoch times or written dates.
+pub(super) fn may_spell_times(sql_type: &SqlType) -> bool {
+    matches!(sql_type, SqlType::Int4 | SqlType::Int8 | SqlType::Float8 | SqlType::Numeric(_) | SqlType::Text)
+}
+
+fn is_totals(record: &TextRecord) -> bool {
+    let first = record.values().find(|value| !value.is_empty()).unwrap_or_default();
+    ["total", "totals", "grand total", "sum"].iter().any(|word| word.as_bytes().eq_ignore_ascii_case(first))
 }
 
 /// `Wind Speed (m/s)` becomes `wind_speed_m_s`.

@@ -6,11 +6,11 @@ use meridian_pgtypes::date_style::DateOrder;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 
-use super::dates::{DATE_ORDERS, is_time_name};
-use super::file::{FileColumn, LoadFile, is_instant};
+use super::dates::{DATE_ORDERS, LIKELY_SPREADSHEET_DAYS, is_time_label};
+use super::file::{FileColumn, LoadFile, is_instant, may_spell_times};
 use super::numbers::NumberKind;
-use super::options::{EpochUnit, LoadOptions, bad_file};
-use super::profile::{DECIMAL_MARKS, ExampleValue, PossibleReadings, ValueClass};
+use super::options::{EpochUnit, LoadOptions, show_value};
+use super::profile::{DECIMAL_MARKS, ExampleValue, PossibleReadings, ValueClass, ValueSpelling};
 use super::rows::{ColumnConversion, TargetColumn};
 
 /// The readings that the columns of numbers and of dates exclude.
@@ -42,11 +42,18 @@ impl ReadingEvidence {
 impl ColumnInference<'_> {
     /// `None` for a column without values.
     pub(super) fn sql_type(&mut self) -> Result<Option<SqlType>, SqlError> {
-        let FileColumn { profile, declared, .. } = self.column;
-        let given = self.options.types.iter().find(|(name, _)| self.column.is_named(name)).map(|(_, given)| given);
-        if let Some(known) = given.or(declared.as_ref()) {
-            return Ok(Some(known.clone()));
+        if let Some(given) = self.column.given_type(self.options) {
+            return Ok(Some(given.clone()));
         }
+        let inferred = self.type_of_values()?;
+        Ok(match &self.column.declared {
+            Some(declared) if !inferred.as_ref().is_some_and(is_instant) => Some(declared.clone()),
+            _ => inferred,
+        })
+    }
+
+    fn type_of_values(&mut self) -> Result<Option<SqlType>, SqlError> {
+        let profile = &self.column.profile;
         let Some((class, count, _)) = profile.classes.iter().max_by_key(|(_, count, _)| *count) else {
             return Ok(None);
         };
@@ -60,7 +67,7 @@ impl ColumnInference<'_> {
         Ok(Some(match class {
             ValueClass::Boolean => SqlType::Bool,
             ValueClass::Number => self.number_type()?,
-            ValueClass::Date if profile.has_clock => SqlType::Timestamptz,
+            ValueClass::Date if profile.has_spelling(ValueSpelling::Clock) => SqlType::Timestamptz,
             ValueClass::Date => SqlType::Date,
             ValueClass::Time => SqlType::Time,
             ValueClass::Uuid => SqlType::Uuid,
@@ -69,39 +76,79 @@ impl ColumnInference<'_> {
     }
 
     pub(super) fn conversion(&mut self, target: TargetColumn) -> Result<ColumnConversion, SqlError> {
-        let FileColumn { position, profile, .. } = self.column;
-        let (mut mark, mut order, mut epoch) = (b'.', DateOrder::Mdy, None);
+        let FileColumn { position, profile, declared, .. } = self.column;
+        let (mut mark, mut order, mut epoch) = (b'.', None, None);
         let is_number = matches!(target.sql_type, SqlType::Numeric(_)) || target.sql_type.arrow().is_numeric();
+        let is_verbatim = declared.as_ref().is_some_and(|own| !(is_instant(&target.sql_type) && may_spell_times(own)));
         if is_number || is_instant(&target.sql_type) {
             mark = DECIMAL_MARKS[self.mark()?];
         }
-        if is_instant(&target.sql_type) {
+        if is_instant(&target.sql_type) && !is_verbatim {
             (order, epoch) = (self.order()?, self.epoch());
-            epoch.into_iter().for_each(|unit| self.note(&format!("numbers are {}", unit.description())));
-            if let Some((_, _, number)) = profile.classes.iter().find(|(class, ..)| *class == ValueClass::Number)
-                && epoch.is_none()
-                && !self.has_compact_dates()
-            {
-                return Err(self.reject(number, "is not a time: --epoch names the unit of numbers"));
+            let number = profile.classes.iter().find(|(class, ..)| *class == ValueClass::Number);
+            match (number, epoch) {
+                (None, _) => {}
+                (_, Some(unit)) => self.note(&format!("numbers are {}", unit.description())),
+                _ if self.has_compact_times() => self.note("the digits of numbers begin with year, month and day"),
+                (Some((.., number)), _) => {
+                    return Err(self.reject(number, "is not a time: --epoch names the unit of numbers"));
+                }
             }
-            if profile.has_nanoseconds {
-                self.note("times are rounded to microseconds");
-            }
         }
-        if profile.lacks_zone && target.sql_type == SqlType::Timestamptz {
-            self.note(&format!("times without a zone are in {} (--timezone)", self.options.format.time_zone.name()));
-        }
-        match &profile.marker {
-            Some(marker) if target.sql_type.arrow().is_string() => self.note(&format!("{marker} stays text (--null)")),
-            Some(marker) => self.note(&format!("{marker} means NULL")),
-            None => {}
-        }
-        Ok(ColumnConversion { position: *position, target, mark, order, epoch })
+        let conversion = ColumnConversion { position: *position, target, is_verbatim, mark, order, epoch };
+        self.note_changes(&conversion, is_number);
+        Ok(conversion)
     }
 
-    pub(super) fn epoch(&self) -> Option<EpochUnit> {
-        let range = self.column.profile.number_range;
-        self.options.epoch.or_else(|| range.and_then(|(min, max)| EpochUnit::of_range(min as f64, max as f64)))
+    /// Tells each way in which a stored value differs from its spelling in the file.
+    fn note_changes(&mut self, conversion: &ColumnConversion, is_number: bool) {
+        let (profile, sql_type) = (&self.column.profile, &conversion.target.sql_type);
+        let has = |spelling| profile.has_spelling(spelling);
+        let is_string = matches!(sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_));
+        let (lacks_zone, has_zone) = match conversion.epoch.filter(|_| profile.has(ValueClass::Number)) {
+            Some(unit) => (unit == EpochUnit::SpreadsheetDays, unit != EpochUnit::SpreadsheetDays),
+            None => (self.has_compact_times(), false),
+        };
+        let zone = format!("times without a zone are in {} (--timezone)", self.options.format.time_zone.name());
+        let is_time = sql_type.innermost().arrow().is_temporal();
+        let notes = [
+            ((lacks_zone || has(ValueSpelling::NoZone)) && *sql_type == SqlType::Timestamptz, zone.as_str()),
+            (
+                (has_zone || has(ValueSpelling::Zone)) && *sql_type == SqlType::Timestamp,
+                "the type timestamp drops the zones of the times",
+            ),
+            (
+                has(ValueSpelling::Nanoseconds) && is_time && conversion.epoch != Some(EpochUnit::SpreadsheetDays),
+                "times are rounded to microseconds",
+            ),
+            (has(ValueSpelling::ShortYear) && is_time, "years of two digits lie from 1970 to 2069"),
+            (has(ValueSpelling::AccountantMinus) && is_number, "numbers like (5) and 5- are negative"),
+            (has(ValueSpelling::Trimmed) && is_string, "spaces around values without quotes are removed"),
+        ];
+        notes.into_iter().filter(|(applies, _)| *applies).for_each(|(_, note)| self.note(note));
+        for marker in profile.markers.iter().filter(|_| !conversion.is_verbatim) {
+            let is_kept =
+                is_string || (matches!(sql_type, SqlType::Json | SqlType::Jsonb) && self.delimiter().is_none());
+            let effect = if is_kept { "stays text (--null)" } else { "means NULL" };
+            self.note(&format!("{} {effect}", show_value(marker)));
+        }
+    }
+
+    /// `--epoch` is about the column of `--time`, or about a spreadsheet's days. Others keep the unit that they show.
+    fn epoch(&self) -> Option<EpochUnit> {
+        let likely = self.likely_epoch();
+        let is_other = (self.options.time_column.is_some() || self.options.epoch == Some(EpochUnit::SpreadsheetDays))
+            && !self.column.is_time_column(self.options);
+        if is_other && (likely.is_some() || self.has_compact_times()) { likely } else { self.options.epoch.or(likely) }
+    }
+
+    fn likely_epoch(&self) -> Option<EpochUnit> {
+        let (min, max) = self.column.profile.number_range.filter(|_| !self.has_compact_times())?;
+        EpochUnit::of_range(min as f64, max as f64)
+    }
+
+    fn delimiter(&self) -> Option<u8> {
+        self.file.layout.as_ref()?.delimiter
     }
 
     /// A few values of another kind are mistakes, and would turn a column of measurements into text.
@@ -122,41 +169,45 @@ impl ColumnInference<'_> {
     }
 
     fn number_type(&mut self) -> Result<SqlType, SqlError> {
-        let FileColumn { name, profile, .. } = self.column;
+        let FileColumn { name, label, profile, .. } = self.column;
         let kinds = profile.number_kinds[self.mark()?];
         let has = |kind: NumberKind| kinds & (1 << kind as u8) != 0;
-        let is_chosen = self.options.time_column.as_ref().is_some_and(|chosen| self.column.is_named(chosen));
-        let is_likely = is_time_name(&name.to_lowercase());
-        let is_within = |low: i64, high: i64| profile.number_range.is_some_and(|(min, max)| low <= min && max <= high);
-        let has_unit =
-            profile.number_range.is_some_and(|(min, max)| EpochUnit::of_range(min as f64, max as f64).is_some());
-        if (is_chosen || is_likely) && self.has_compact_dates() && self.options.epoch.is_none() {
-            return Ok(SqlType::Date);
-        }
-        if is_chosen || (is_likely && has_unit) {
-            return Ok(SqlType::Timestamptz);
-        }
-        if is_likely && is_within(25_569, 60_000) {
-            self.note(&format!("if these are dates of a spreadsheet, use --time {name} --epoch spreadsheet"));
-        }
-        Ok(match (has(NumberKind::Numeric), has(NumberKind::Float)) {
+        let plain = match (has(NumberKind::Numeric), has(NumberKind::Float)) {
             (false, false) => SqlType::Int8,
             (false, true) if !has(NumberKind::WideInteger) => SqlType::Float8,
             _ => SqlType::Numeric(None),
-        })
+        };
+        let is_chosen = self.column.is_time_column(self.options);
+        let Some((min, max)) = profile.number_range.filter(|_| is_chosen || is_time_label(label)) else {
+            return Ok(plain);
+        };
+        let may_be_days = LIKELY_SPREADSHEET_DAYS.contains(&min) && LIKELY_SPREADSHEET_DAYS.contains(&max);
+        match self.epoch() {
+            None if self.has_compact_times() => {
+                Ok(if max < 100_000_000 { SqlType::Date } else { SqlType::Timestamptz })
+            }
+            Some(EpochUnit::SpreadsheetDays) if is_chosen || may_be_days => {
+                Ok(if plain == SqlType::Int8 { SqlType::Date } else { SqlType::Timestamptz })
+            }
+            _ if is_chosen || self.likely_epoch().is_some() => Ok(SqlType::Timestamptz),
+            None if may_be_days && self.column.declared.is_none() => {
+                let number = if plain == SqlType::Float8 { "float8".to_owned() } else { plain.to_string() };
+                let flags = format!("use --epoch spreadsheet, or --type {name}={number}");
+                Err(self.reject(&profile.classes[0].2, &format!("may be a date of a spreadsheet: {flags}")))
+            }
+            _ => Ok(plain),
+        }
     }
 
-    /// Dates like 20240131.
-    fn has_compact_dates(&self) -> bool {
-        let is_date = |of: i64| matches!((of / 10_000, of / 100 % 100, of % 100), (1700..=2100, 1..=12, 1..=31));
-        let profile = &self.column.profile;
-        profile.marks.first.is_none() && profile.number_range.is_some_and(|(min, max)| is_date(min) && is_date(max))
+    /// Whether all numbers are times like 20240131.
+    fn has_compact_times(&self) -> bool {
+        self.column.profile.number_range.is_some() && !self.column.profile.has_spelling(ValueSpelling::NotCompact)
     }
 
     /// A position in [`DECIMAL_MARKS`].
     fn mark(&mut self) -> Result<usize, SqlError> {
         let readings = &self.column.profile.marks;
-        let Some(delimiter) = self.file.layout.as_ref().and_then(|layout| layout.delimiter) else { return Ok(0) };
+        let Some(delimiter) = self.delimiter() else { return Ok(0) };
         if let Some(given) = self.options.decimal_mark {
             return Ok(usize::from(given == b','));
         }
@@ -175,15 +226,15 @@ impl ColumnInference<'_> {
         Ok(mark)
     }
 
-    fn order(&mut self) -> Result<DateOrder, SqlError> {
+    fn order(&mut self) -> Result<Option<DateOrder>, SqlError> {
         let (readings, evidence) = (&self.column.profile.orders, self.evidence.map(|evidence| evidence.orders));
         if self.options.date_order.is_some() || readings.first.is_none() {
-            return Ok(self.options.date_order.unwrap_or_default());
+            return Ok(self.options.date_order);
         }
         let order =
             self.decide(readings, DATE_ORDERS.len(), &evidence, "order of dates: use --datestyle dmy, mdy or ymd")?;
         self.note(&format!("dates begin with the {}", ["month", "day", "year"][order]));
-        Ok(DATE_ORDERS[order])
+        Ok(Some(DATE_ORDERS[order]))
     }
 
     fn decide(
@@ -208,6 +259,6 @@ impl ColumnInference<'_> {
     }
 
     fn reject(&self, ExampleValue { line, value }: &ExampleValue, reason: &str) -> SqlError {
-        bad_file(format!("{}, line {line}, column {}: {value} {reason}", self.file.input.name, self.column.name))
+        self.file.bad_value(*line, &self.column.name, &format!("{value} {reason}"))
     }
 }

@@ -28,15 +28,18 @@ impl JsonReader {
         }
         record.clear();
         record.line = self.line;
-        self.read_object(record)?;
+        let key_count = self.read_object(record)?;
         let object: Map<String, Value> = serde_json::from_slice(&record.bytes)
             .map_err(|error| malformed(record.line, &format!("invalid JSON: {error} of this object")))?;
+        if object.len() < key_count {
+            return Err(malformed(record.line, "a key occurs twice in this object"));
+        }
         record.clear();
         for (key, value) in object {
             let (position, start) = (self.position_of(key)?, record.bytes.len());
             let kind = match &value {
                 Value::Null => CellKind::Null,
-                Value::String(_) => CellKind::JsonString,
+                Value::String(_) => CellKind::String,
                 Value::Bool(_) | Value::Number(_) => CellKind::Untyped,
                 Value::Array(_) | Value::Object(_) => CellKind::JsonNested,
             };
@@ -74,9 +77,9 @@ impl JsonReader {
         }
     }
 
-    /// Only finds the object's end. The parser checks the rest.
-    fn read_object(&mut self, record: &mut TextRecord) -> io::Result<()> {
-        let (mut depth, mut is_in_string, mut is_escaped) = (0usize, false, false);
+    /// Finds the object's end, and counts its keys, since the parser drops repeated ones. The parser checks the rest.
+    fn read_object(&mut self, record: &mut TextRecord) -> io::Result<usize> {
+        let (mut depth, mut key_count, mut is_in_string, mut is_escaped) = (0usize, 0, false, false);
         loop {
             let block = self.input.fill_buf()?;
             if block.is_empty() || record.bytes.len() > RECORD_BYTES_MAX {
@@ -89,6 +92,7 @@ impl JsonReader {
                     (b'"', _) => is_in_string = !is_in_string,
                     (b'{', false) => depth += 1,
                     (b'}', false) => depth -= 1,
+                    (b':', false) if depth == 1 => key_count += 1,
                     (b'\n', _) => self.line += 1,
                     _ => {}
                 }
@@ -98,7 +102,7 @@ impl JsonReader {
             record.bytes.extend_from_slice(&block[..length]);
             self.input.consume(length);
             if end.is_some() {
-                return Ok(());
+                return Ok(key_count);
             }
         }
     }

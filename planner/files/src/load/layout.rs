@@ -18,6 +18,9 @@ const DELIMITERS: [u8; 4] = *b",|;\t";
 const SAMPLE_ROWS_MAX: usize = 1000;
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
 
+/// The first rows, and the first error.
+type RowSample = (Vec<TextRecord>, Option<io::Error>);
+
 pub(super) struct TextLayout {
     pub encoding: &'static Encoding,
     /// `None` for JSON.
@@ -35,22 +38,20 @@ impl TextLayout {
         if options.delimiter.is_none() && is_json(input.text(encoding)?.fill_buf()?) {
             return Ok(layout);
         }
-        let mut samples = Vec::new();
-        for delimiter in options.delimiter.map_or(DELIMITERS.to_vec(), |given| vec![given]) {
-            let skipped = options.lines_before_header.unwrap_or(0);
-            let reader = DelimitedReader::open(input.text(encoding)?, delimiter, !options.has_no_quotes, skipped)?;
-            samples.push((delimiter, sample(reader)));
-        }
-        let best = samples
-            .into_iter()
-            .max_by_key(|(_, (rows, _))| Some(usual_width(rows)).filter(|of| of.1 > 1).map(|of| of.0));
-        let (delimiter, (rows, error)) = best.unwrap_or_default();
+        let (delimiter, (rows, error)) = pick_delimiter(input, encoding, options)?;
         let Some(first) = rows.first() else { return Err(error.unwrap_or_else(|| io::Error::other("it is empty"))) };
         if usual_width(&rows).1 == 1 && options.delimiter.is_none() && first.bytes.iter().any(|of| b",|;".contains(of))
         {
             return Err(io::Error::other("its rows have no common delimiter: name one with --delimiter"));
         }
         let (top, has_header) = find_top(&rows, options)?;
+        // Lines above a header are a title. Above the first row of data they may be the header, or damaged rows.
+        if !has_header && options.lines_before_header.is_none() && top.line > 1 {
+            let above = rows.iter().rfind(|row| row.line < top.line).filter(|row| !row.bytes.starts_with(b"#"));
+            let flags = format!("use --skip {} if it is a title, or --delimiter", top.line - 1);
+            let misfit = above.map(|row| malformed(row.line, &format!("this row does not fit those below: {flags}")));
+            misfit.or(error).map_or(Ok(()), Err)?;
+        }
         let name =
             |value: &[u8]| if has_header { String::from_utf8_lossy(value).trim().to_owned() } else { String::new() };
         layout.names = top.values().map(name).collect();
@@ -104,8 +105,40 @@ impl TextLayout {
     }
 }
 
-/// The first rows, and the first error. A title may have any quotes, so the sample goes on after an error.
-fn sample(mut reader: DelimitedReader) -> (Vec<TextRecord>, Option<io::Error>) {
+fn pick_delimiter(
+    input: &InputFile,
+    encoding: &'static Encoding,
+    options: &LoadOptions,
+) -> io::Result<(u8, RowSample)> {
+    let sample_with = |delimiter: u8| -> io::Result<_> {
+        let skipped = options.lines_before_header.unwrap_or(0);
+        Ok((
+            delimiter,
+            sample(DelimitedReader::open(input.text(encoding)?, delimiter, !options.has_no_quotes, skipped)?),
+        ))
+    };
+    if let Some(given) = options.delimiter {
+        return sample_with(given);
+    }
+    let samples = DELIMITERS.into_iter().map(sample_with).collect::<io::Result<Vec<_>>>()?;
+    let best =
+        samples.into_iter().max_by_key(|(_, (rows, _))| Some(usual_width(rows)).filter(|of| of.1 > 1).map(|of| of.0));
+    let (delimiter, (rows, error)) = best.unwrap_or_default();
+    if usual_width(&rows).1 <= 1 {
+        // Spaces also stand within sentences, times and numbers, so they count only between several numbers.
+        let (space, spaced) = sample_with(b' ')?;
+        let has_numbers = |row: &TextRecord| {
+            row.values().filter(|value| is_typed(value)).count() > 1 && !is_typed(row.bytes.trim_ascii())
+        };
+        if spaced.0.iter().filter(|row| has_numbers(row)).count() * 2 > spaced.0.len() {
+            return Ok((space, spaced));
+        }
+    }
+    Ok((delimiter, (rows, error)))
+}
+
+/// A title may have any quotes, so the sample goes on after an error.
+fn sample(mut reader: DelimitedReader) -> RowSample {
     let (mut rows, mut byte_count, mut first_error) = (Vec::new(), 0, None);
     for _ in 0..SAMPLE_ROWS_MAX {
         let mut record = TextRecord::default();
@@ -168,11 +201,20 @@ fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'
         None if label_count(top) == 0 && (has_date || top.values().all(is_typed)) => false,
         None => return Err(malformed(top.line, "this row may be the header or data: use --header yes or --header no")),
     };
-    match rows[index + 1..].get(options.rows_after_header) {
-        Some(next) if options.has_header.is_none() && !has_data(next) && label_count(next) > 0 => {
-            let flags =
-                format!("use --skip {} if it has the names, --skip-after-header if it has units", next.line - 1);
-            Err(malformed(next.line, &format!("this looks like a second header: {flags}, or --header yes")))
+    let below = rows[index + 1..].get(options.rows_after_header..).unwrap_or_default();
+    // A dash is the unit of a plain number. It stands for a missing value if later rows lack all values too.
+    let has_dashes =
+        |row: &TextRecord| typed.iter().any(|index| row.cell(*index).0 == b"-") && below[1..].iter().all(has_data);
+    match below.first() {
+        Some(next)
+            if options.has_header.is_none() && !has_data(next) && (label_count(next) > 0 || has_dashes(next)) =>
+        {
+            let (lines, rows) = (next.line - 1, options.rows_after_header + 1);
+            let flags = format!("use --skip {lines} if it has the names, --skip-after-header {rows} if it has units");
+            Err(malformed(
+                next.line,
+                &format!("this looks like a second header: {flags}, or --header yes if it is data"),
+            ))
         }
         _ => Ok((top, has_header)),
     }

@@ -10,6 +10,7 @@ mod input;
 mod record;
 mod delimited;
 mod json;
+mod parquet_records;
 mod numbers;
 mod dates;
 mod layout;

@@ -57,6 +57,11 @@ pub(super) fn is_code(value: &[u8]) -> bool {
     }
 }
 
+/// Whether a value is an IPv4 address, which could also be read as a number with points between its thousands.
+pub(super) fn is_address(value: &[u8]) -> bool {
+    value.len() >= 13 && value[value.len() - 4] == b'.' && parse::<std::net::Ipv4Addr>(value).is_some()
+}
+
 pub(super) fn parse<T: std::str::FromStr>(value: &[u8]) -> Option<T> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }

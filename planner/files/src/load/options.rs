@@ -47,7 +47,7 @@ impl LoadOptions {
 
 /// Whether a value means NULL outside of text columns.
 pub(super) fn is_missing(value: &[u8]) -> bool {
-    const MARKERS: [&str; 9] = ["", "NA", "N/A", "#N/A", "NULL", "None", "\\N", "-", "?"];
+    const MARKERS: [&str; 10] = ["", "NA", "N/A", "#N/A", "NaT", "NULL", "None", "\\N", "-", "?"];
     value.len() <= 4 && MARKERS.iter().any(|marker| marker.as_bytes().eq_ignore_ascii_case(value))
 }
 

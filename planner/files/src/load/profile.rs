@@ -1,5 +1,7 @@
 //! What all values of a column have in common. Dates are tried with COPY's own parser.
 
+use std::collections::BTreeSet;
+
 use arrow::array::{Array, AsArray};
 use arrow::compute::{max, min};
 use arrow::datatypes::TimestampMicrosecondType;
@@ -7,8 +9,8 @@ use meridian_pgtypes::ColumnBuilder;
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_proto::SqlType;
 
-use super::dates::{DATE_ORDERS, DateShape, has_clock, has_zone, is_time_of_day, write_reordered};
-use super::numbers::{NumberKind, is_code, parse, split_digits, write_number};
+use super::dates::{DATE_ORDERS, DateShape, has_clock, has_zone, is_compact, is_time_of_day, write_reordered};
+use super::numbers::{NumberKind, is_address, is_code, parse, split_digits, write_number};
 use super::options::{LoadOptions, is_missing, show_value};
 use super::record::CellKind;
 
@@ -26,6 +28,21 @@ pub(super) enum ValueClass {
     Nested,
     Code,
     Text,
+}
+
+/// A trait of a value's spelling that decides its column's type, or that the user should hear of.
+#[derive(Clone, Copy)]
+pub(super) enum ValueSpelling {
+    Clock,
+    Zone,
+    NoZone,
+    Nanoseconds,
+    ShortYear,
+    /// A number that is no time like 20240131.
+    NotCompact,
+    /// `(5)` or `5-`.
+    AccountantMinus,
+    Trimmed,
 }
 
 #[derive(Clone)]
@@ -49,8 +66,8 @@ pub(super) struct PossibleReadings {
 pub(super) struct ColumnProfile {
     /// Each class that occurs, with its count and its first value.
     pub classes: Vec<(ValueClass, u64, ExampleValue)>,
-    /// A marker such as `NA`.
-    pub marker: Option<String>,
+    /// Markers such as `NA`.
+    pub markers: BTreeSet<Vec<u8>>,
     pub marks: PossibleReadings,
     pub orders: PossibleReadings,
     /// A bit for each [`NumberKind`], by decimal mark.
@@ -58,9 +75,8 @@ pub(super) struct ColumnProfile {
     /// Least and greatest integer part.
     pub number_range: Option<(i64, i64)>,
     pub time_range_us: Option<(i64, i64)>,
-    pub has_clock: bool,
-    pub lacks_zone: bool,
-    pub has_nanoseconds: bool,
+    /// A bit for each [`ValueSpelling`].
+    spellings: u8,
     times: Option<ColumnBuilder>,
     clocks: Option<ColumnBuilder>,
     scratch: Vec<u8>,
@@ -72,9 +88,12 @@ impl ColumnProfile {
             return;
         }
         if !value[0].is_ascii_digit() && is_missing(value) {
-            self.marker.get_or_insert_with(|| show_value(value));
+            if !self.markers.contains(value) {
+                self.markers.insert(value.to_vec());
+            }
             return;
         }
+        self.add_spelling(ValueSpelling::Trimmed, kind == CellKind::Trimmed);
         let class = self.classify(value.trim_ascii(), kind, line, options);
         match self.classes.iter_mut().find(|(known, ..)| *known == class) {
             Some((_, count, _)) => *count += 1,
@@ -102,17 +121,27 @@ impl ColumnProfile {
         self.classes.iter().any(|(known, ..)| *known == class)
     }
 
+    pub(super) fn has_spelling(&self, spelling: ValueSpelling) -> bool {
+        self.spellings & (1 << spelling as u8) != 0
+    }
+
+    pub(super) fn add_spelling(&mut self, spelling: ValueSpelling, occurs: bool) {
+        self.spellings |= u8::from(occurs) << spelling as u8;
+    }
+
     fn classify(&mut self, value: &[u8], kind: CellKind, line: u64, options: &LoadOptions) -> ValueClass {
         match kind {
             CellKind::JsonNested => ValueClass::Nested,
-            CellKind::Untyped if self.try_number(value, line) => {
+            CellKind::Untyped | CellKind::Trimmed if self.try_number(value, line) => {
                 if is_code(value) {
                     ValueClass::Code
                 } else {
                     ValueClass::Number
                 }
             }
-            CellKind::Untyped if value.eq_ignore_ascii_case(b"true") || value.eq_ignore_ascii_case(b"false") => {
+            CellKind::Untyped | CellKind::Trimmed
+                if value.eq_ignore_ascii_case(b"true") || value.eq_ignore_ascii_case(b"false") =>
+            {
                 ValueClass::Boolean
             }
             _ if value.len() < 5 => ValueClass::Text,
@@ -137,9 +166,14 @@ impl ColumnProfile {
                 write_number(value, mark, &mut self.scratch)
             }),
         };
-        if kinds == [None; 2] {
+        if kinds == [None; 2] || (kinds[0].is_none() && is_address(value)) {
             return false;
         }
+        if !self.has_spelling(ValueSpelling::NotCompact) {
+            self.add_spelling(ValueSpelling::NotCompact, !is_compact(value));
+        }
+        self.add_spelling(ValueSpelling::AccountantMinus, matches!(rest, [.., b')' | b'-']));
+        self.add_spelling(ValueSpelling::Nanoseconds, rest.len() > ".123456".len());
         if rest.iter().any(|byte| DECIMAL_MARKS.contains(byte)) {
             self.marks.add(kinds.map(|kind| kind.is_some()), value, line);
         }
@@ -168,6 +202,7 @@ impl ColumnProfile {
                 });
                 if fits.contains(&true) {
                     self.orders.add(fits, value, line);
+                    self.spellings |= u8::from(parts[2].len() == 2) << ValueSpelling::ShortYear as u8;
                 }
                 fits.contains(&true)
             }
@@ -176,10 +211,10 @@ impl ColumnProfile {
             self.finish();
         }
         if is_date {
-            self.has_clock = self.has_clock || has_clock(value);
-            self.lacks_zone = self.lacks_zone || !has_zone(value);
-            self.has_nanoseconds |=
-                value.split(|byte| *byte == b'.').skip(1).any(|part| split_digits(part).0.len() > 6);
+            let is_fine = |part: &[u8]| split_digits(part).0.len() > 6;
+            self.add_spelling(ValueSpelling::Clock, has_clock(value));
+            self.add_spelling(if has_zone(value) { ValueSpelling::Zone } else { ValueSpelling::NoZone }, true);
+            self.add_spelling(ValueSpelling::Nanoseconds, value.split(|byte| *byte == b'.').skip(1).any(is_fine));
         }
         is_date
     }

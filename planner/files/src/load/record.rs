@@ -21,7 +21,10 @@ pub(super) enum CellKind {
     Null,
     /// A field of CSV, or a number or boolean of JSON.
     Untyped,
-    JsonString,
+    /// A field of CSV that had spaces around it.
+    Trimmed,
+    /// A string of JSON or Parquet.
+    String,
     JsonNested,
 }
 

@@ -1,19 +1,24 @@
-//! Turns a file into the data of a COPY: Parquet as it is, and text in COPY's text format.
+//! Turns a file into the data of a COPY: Parquet as it is where COPY can read it, and all else in COPY's text format.
 
+use std::collections::HashMap;
 use std::io::Read;
+use std::sync::atomic::Ordering;
 
+use arrow::array::AsArray;
+use arrow::datatypes::TimestampMicrosecondType;
 use bytes::Bytes;
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_pgtypes::from_text;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
+use meridian_proto::time::US_PER_DAY;
 
-use super::dates::{DateShape, has_clock, write_reordered};
+use super::dates::{DateShape, has_clock, is_compact, write_compact, write_reordered};
 use super::file::LoadFile;
 use super::input::BLOCK_BYTES;
-use super::layout::TextLayout;
-use super::numbers::{split_digits, write_number};
-use super::options::{EpochUnit, LoadOptions, bad_file, is_missing, show_value};
+use super::numbers::{parse, split_digits, write_number};
+use super::options::{EpochUnit, LoadOptions, is_missing, show_value};
+use super::parquet_records::for_records;
 use super::record::{CellKind, TextRecord};
 
 #[derive(Clone, Debug)]
@@ -28,8 +33,10 @@ pub struct TargetColumn {
 pub(super) struct ColumnConversion {
     pub position: usize,
     pub target: TargetColumn,
+    /// Whether the values have a type already, as in Parquet.
+    pub is_verbatim: bool,
     pub mark: u8,
-    pub order: DateOrder,
+    pub order: Option<DateOrder>,
     pub epoch: Option<EpochUnit>,
 }
 
@@ -43,13 +50,22 @@ impl FileCopy {
         self.conversions.iter().map(|conversion| &conversion.target)
     }
 
+    /// Whether COPY reads the file itself: it is Parquet, and needs no other names or values.
+    pub(super) fn is_sent_as_parquet(&self) -> bool {
+        let mut pairs = self.file.columns.iter().zip(&self.conversions);
+        self.file.layout.is_none()
+            && pairs.all(|(column, ColumnConversion { is_verbatim, target, .. })| {
+                *is_verbatim && column.label.to_lowercase() == target.name.to_lowercase()
+            })
+    }
+
     /// Passes the data to `send` until that returns false. Blocks of text end with whole rows.
     pub fn write(&self, options: &LoadOptions, mut send: impl FnMut(Bytes) -> bool) -> Result<(), SqlError> {
-        let Some(layout) = &self.file.layout else {
+        if self.is_sent_as_parquet() {
             return self.write_parquet(send).map_err(|error| self.file.input.unreadable(&error));
-        };
+        }
         let mut block = Vec::new();
-        self.for_rows(layout, options, |record| {
+        self.for_rows(options, |record| {
             for conversion in &self.conversions {
                 let start = block.len();
                 match conversion
@@ -73,12 +89,26 @@ impl FileCopy {
 
     /// Finds the value that the server has rejected. Its line numbers count the rows that were sent.
     pub fn check_values(&self, options: &LoadOptions) -> Result<(), SqlError> {
-        let Some(layout) = &self.file.layout else { return Ok(()) };
+        self.check_with_enums(&HashMap::new(), options)
+    }
+
+    /// Like [`Self::check_values`]. `labels` has the values of enums, by the names of their columns.
+    pub fn check_with_enums(
+        &self,
+        labels: &HashMap<String, Vec<String>>,
+        options: &LoadOptions,
+    ) -> Result<(), SqlError> {
         let mut value = Vec::new();
-        self.for_rows(layout, options, |record| {
+        self.for_rows(options, |record| {
             for conversion @ ColumnConversion { target, .. } in &self.conversions {
                 value.clear();
                 let checked = conversion.write(record, options, &mut value).and_then(|is_value| match is_value {
+                    true if labels
+                        .get(&target.name)
+                        .is_some_and(|all| all.iter().all(|label| label.as_bytes() != value)) =>
+                    {
+                        Err(format!("{} is no label of the column's enum", show_value(&value)))
+                    }
                     true => {
                         from_text(&target.sql_type, &value, &options.format).map(drop).map_err(|error| error.message)
                     }
@@ -103,19 +133,46 @@ impl FileCopy {
 
     fn for_rows(
         &self,
-        layout: &TextLayout,
         options: &LoadOptions,
         mut visit: impl FnMut(&TextRecord) -> Result<bool, SqlError>,
     ) -> Result<(), SqlError> {
         let (input, mut failure) = (&self.file.input, None);
-        let read =
-            layout.for_rows(input, options, |record| visit(record).map_err(|error| failure = Some(error)) == Ok(true));
-        read.map_err(|error| input.unreadable(&error))?;
+        let visit = |record: &TextRecord| visit(record).map_err(|error| failure = Some(error)) == Ok(true);
+        match &self.file.layout {
+            Some(layout) => drop(layout.for_rows(input, options, visit).map_err(|error| input.unreadable(&error))?),
+            None => self.for_parquet_rows(options, visit)?,
+        }
         failure.map_or(Ok(()), Err)
     }
 
+    fn for_parquet_rows(
+        &self,
+        options: &LoadOptions,
+        mut visit: impl FnMut(&TextRecord) -> bool,
+    ) -> Result<(), SqlError> {
+        let changed = || self.file.input.unreadable(&std::io::Error::other("it has changed since the load began"));
+        let file = self
+            .file
+            .open_parquet()?
+            .filter(|file| file.columns.len() == self.conversions.len())
+            .ok_or_else(changed)?;
+        let types = self.conversions.iter().zip(&file.columns).map(|(conversion, own)| {
+            let sql_type = if conversion.is_verbatim { &conversion.target.sql_type } else { &own.sql_type };
+            (conversion.position, sql_type.clone())
+        });
+        let types: Vec<_> = types.collect();
+        let (mut rows, mut record) = (file.rows(types.clone(), options.format.clone()), TextRecord::default());
+        while let Some(batch) = rows.next_batch()?
+            && for_records(&batch, &types, &mut record, &mut visit)
+        {
+            let share = record.line as f64 / self.file.row_count as f64;
+            self.file.input.position.store((share * self.file.input.size_bytes as f64) as u64, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     fn locate(&self, record: &TextRecord, conversion: &ColumnConversion, reason: &str) -> SqlError {
-        bad_file(format!("{}, line {}, column {}: {reason}", self.file.input.name, record.line, conversion.target.name))
+        self.file.bad_value(record.line, &conversion.target.name, reason)
     }
 }
 
@@ -124,19 +181,25 @@ impl ColumnConversion {
     fn write(&self, record: &TextRecord, options: &LoadOptions, out: &mut Vec<u8>) -> Result<bool, String> {
         let (value, kind) = record.cell(self.position);
         match &self.target.sql_type {
-            _ if kind == CellKind::Null || options.is_null(value) => return Ok(false),
+            _ if kind == CellKind::Null => return Ok(false),
+            _ if self.is_verbatim => out.extend_from_slice(value),
+            _ if options.is_null(value) => return Ok(false),
             SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) => out.extend_from_slice(value),
-            SqlType::Json | SqlType::Jsonb if kind == CellKind::JsonString => {
+            SqlType::Json | SqlType::Jsonb if kind == CellKind::String => {
                 serde_json::to_writer(out, &String::from_utf8_lossy(value)).map_err(|error| error.to_string())?;
             }
             _ if !value.first().is_some_and(u8::is_ascii_digit) && is_missing(value) => return Ok(false),
             SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => self.write_scaled(value, Some(0), out)?,
             SqlType::Numeric(Some((_, scale))) => self.write_scaled(value, usize::try_from(*scale).ok(), out)?,
             SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(None) => self.write_scaled(value, None, out)?,
-            SqlType::Date if has_clock(value) && !value.ends_with(b"00:00:00") => {
-                return Err(format!("a date would lose the time of {}", show_value(value)));
+            SqlType::Date => {
+                let start = out.len();
+                self.write_instant(value.trim_ascii(), out)?;
+                if !is_midnight(&out[start..], options) {
+                    return Err(format!("a date would lose the time of {}", show_value(value)));
+                }
             }
-            SqlType::Date | SqlType::Timestamp | SqlType::Timestamptz => self.write_instant(value.trim_ascii(), out)?,
+            SqlType::Timestamp | SqlType::Timestamptz => self.write_instant(value.trim_ascii(), out)?,
             _ => out.extend_from_slice(value),
         }
         Ok(true)
@@ -153,16 +216,18 @@ impl ColumnConversion {
             _ if write_number(value.trim_ascii(), self.mark, out).is_some() => {}
             _ => return Err(format!("{} is not a number; --null reads it as NULL", show_value(value))),
         }
-        if let Some(scale) = scale
-            && let Some(point) = out[start..].iter().position(|byte| *byte == b'.')
-            && let (fraction, []) = split_digits(&out[start + point + 1..])
-        {
-            if fraction.iter().skip(scale).any(|digit| *digit != b'0') {
-                return Err(format!("type {} would round {}", self.target.sql_type, show_value(value)));
-            }
-            if scale == 0 {
-                out.truncate(start + point);
-            }
+        let Some(scale) = scale else { return Ok(()) };
+        let number = &out[start..];
+        let sign_count = usize::from(number.starts_with(b"-"));
+        let (whole, rest) = split_digits(&number[sign_count..]);
+        let (fraction, exponent) = split_digits(rest.strip_prefix(b".").unwrap_or(rest));
+        let power: i64 = exponent.get(1..).and_then(parse).unwrap_or(0);
+        let kept_count = usize::try_from((whole.len() + scale) as i64 + power).unwrap_or(0);
+        if whole.iter().chain(fraction).skip(kept_count).any(|digit| *digit != b'0') {
+            return Err(format!("type {} would round {}", self.target.sql_type, show_value(value)));
+        }
+        if scale == 0 && exponent.is_empty() {
+            out.truncate(start + sign_count + whole.len());
         }
         Ok(())
     }
@@ -170,7 +235,15 @@ impl ColumnConversion {
     fn write_instant(&self, value: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         let mut number = Vec::new();
         match (DateShape::of(value), self.epoch) {
-            (Some(DateShape::Numbers(parts, rest)), _) => write_reordered(parts, rest, self.order, out),
+            (Some(DateShape::Numbers(parts, rest)), _) => {
+                let unclear = || format!("{} is no date, or needs --datestyle", show_value(value));
+                write_reordered(parts, rest, self.order.ok_or_else(unclear)?, out);
+            }
+            (None, None) if is_compact(value) => write_compact(value, out),
+            // PostgreSQL reads some numbers as dates, and words like `now`.
+            (None, None) if !value.to_ascii_lowercase().ends_with(b"infinity") => {
+                return Err(format!("{} is not a time; --epoch names the unit of numbers", show_value(value)));
+            }
             (None, Some(unit)) => write_number(value, self.mark, &mut number)
                 .and_then(|_| unit.write_time(&number, out))
                 .ok_or_else(|| format!("{} is no time in {}", show_value(value), unit.description()))?,
@@ -178,6 +251,14 @@ impl ColumnConversion {
         }
         Ok(())
     }
+}
+
+/// An invalid time counts as midnight, since COPY rejects it with a better message.
+fn is_midnight(time: &[u8], options: &LoadOptions) -> bool {
+    !has_clock(time)
+        || from_text(&SqlType::Timestamp, time, &options.format)
+            .ok()
+            .is_none_or(|times| times.as_primitive::<TimestampMicrosecondType>().value(0) % US_PER_DAY == 0)
 }
 
 /// Escapes the value that begins at `start`.

@@ -30,10 +30,11 @@ pub struct TablePlan {
 impl TablePlan {
     /// `existing` has the columns of the table, if there is one.
     pub fn try_new(
-        files: Vec<LoadFile>,
+        mut files: Vec<LoadFile>,
         existing: Option<Vec<TargetColumn>>,
         options: &LoadOptions,
     ) -> Result<Self, SqlError> {
+        keep_labels(&mut files);
         let is_known = |name: &String| files.iter().flat_map(|file| &file.columns).any(|column| column.is_named(name));
         let mut named = options.types.iter().map(|(name, _)| name).chain(&options.time_column);
         if let Some(name) = named.find(|name| existing.is_none() && !is_known(name)) {
@@ -49,7 +50,17 @@ impl TablePlan {
                 let mut inference = ColumnInference { file: &file, column, evidence, options, notes: &mut notes };
                 conversions.push(inference.conversion(target)?);
             }
+            notes.extend(file.totals_line.map(|line| {
+                format!("{}: line {line} looks like totals, and is loaded as a row (--skip-footer 1)", file.input.name)
+            }));
+            if file.layout.is_none() && !options.nulls.is_empty() {
+                notes.insert("--null has no effect on Parquet, except on times that are numbers or strings".to_owned());
+            }
             copies.push(FileCopy { file, conversions });
+        }
+        let has_epoch = |copy: &FileCopy| copy.conversions.iter().any(|conversion| conversion.epoch.is_some());
+        if options.epoch.is_some() && !copies.iter().all(has_epoch) {
+            notes.insert("--epoch has found no column of times: name one with --time or --type".to_owned());
         }
         let mut plan = Self { columns, partitioning: None, copies, notes };
         if is_new && !options.is_plain {
@@ -104,7 +115,8 @@ impl TablePlan {
         for (FileColumn { profile, .. }, conversion) in pairs.filter(|(column, _)| column.name == name) {
             let of_number = |number: i64| match conversion.epoch {
                 Some(unit) => (i128::from(number) * unit.ns() / 1000 / i128::from(US_PER_DAY)) as i64,
-                None => (number / 10_000 - 1970) * 365,
+                // The year is in the first four digits.
+                None => (number / 10i64.pow(number.checked_ilog10().unwrap_or(0).saturating_sub(3)) - 1970) * 365,
             };
             let times = profile.time_range_us.into_iter().flat_map(<[i64; 2]>::from).map(|us| us / US_PER_DAY);
             let numbers = profile.number_range.into_iter().flat_map(<[i64; 2]>::from).map(of_number);
@@ -122,9 +134,9 @@ impl FileCopy {
     #[must_use]
     pub fn statement(&self, table: &str) -> String {
         let columns: Vec<_> = self.columns().map(|column| quoted(&column.name)).collect();
-        match self.file.layout {
-            Some(_) => format!("COPY {table} ({}) FROM STDIN", columns.join(", ")),
-            None => format!("COPY {table} FROM STDIN (FORMAT parquet)"),
+        match self.is_sent_as_parquet() {
+            false => format!("COPY {table} ({}) FROM STDIN", columns.join(", ")),
+            true => format!("COPY {table} FROM STDIN (FORMAT parquet)"),
         }
     }
 
@@ -144,6 +156,20 @@ pub fn table_name(file_name: &str) -> String {
     let lower = file_name.to_lowercase();
     let plain = lower.strip_suffix(".gz").or(lower.strip_suffix(".zst")).unwrap_or(&lower);
     cut_name(&sql_name(plain.rsplit_once('.').map_or(plain, |(stem, _)| stem))).to_owned()
+}
+
+/// If one file has the columns `t` and `T`, the `T` of a file without a `t` must not become `t`.
+fn keep_labels(files: &mut [LoadFile]) {
+    let columns = files.iter().flat_map(|file| &file.columns);
+    let kept: BTreeSet<_> = columns.filter(|column| column.name == column.label).map(|of| of.name.clone()).collect();
+    for file in files {
+        for index in 0..file.columns.len() {
+            let label = file.columns[index].label.clone();
+            if kept.contains(&label) && file.columns.iter().all(|other| other.name != label) {
+                file.columns[index].name = label;
+            }
+        }
+    }
 }
 
 fn infer_columns(
@@ -205,7 +231,7 @@ fn find_target<'a>(
     let found = targets.iter().find(|target| !is_new && target.name == column.label && is_unique());
     found
         .or_else(|| targets.iter().find(|target| target.name == column.name))
-        .or_else(|| targets.iter().find(|target| sql_name(&target.name) == column.name))
+        .or_else(|| targets.iter().find(|target| sql_name(&target.name) == sql_name(&column.name)))
         .or_else(|| targets.get(column.position).filter(|_| lacks_header))
         .ok_or_else(|| bad_file(format!("{} has a column \"{}\", which the table lacks", file.input.name, column.name)))
 }
