@@ -1,0 +1,195 @@
+//! `meridian load`: files as people save them, ambiguous and bad files, and loads that resume.
+
+use std::io::Write;
+
+use flate2::write::GzEncoder;
+use tempfile::TempDir;
+
+use crate::common::{Node, Output, Sql, binary, repository, run};
+
+const CLEAN: &str = "time,place,level\n2024-01-05 10:00:00,Zürich,1234.5\n2024-02-20 00:30:00,\"a, b\",\n";
+const CLEAN_ROWS: [&str; 2] = ["2024-01-05 10:00:00+00|Zürich|1234.5", "2024-02-20 00:30:00+00|a, b|-"];
+const TYPES: &str = "SELECT format_type(atttypid, atttypmod) FROM pg_attribute WHERE attnum > 0 AND attrelid";
+
+/// A node, and a directory in which the command runs.
+struct LoadSite {
+    node: Node,
+    sql: Sql,
+    directory: TempDir,
+}
+
+#[tokio::test]
+async fn files_as_people_save_them_give_the_rows_of_a_clean_one() {
+    let site = LoadSite::start().await;
+    let mut gzip = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(CLEAN.as_bytes()).unwrap();
+    let objects = [
+        r#"{"time": 1704448800000, "place": "Z\u00fcrich", "level": 1234.5}"#,
+        r#"{"place": "a, b", "time": 1708389000000}"#,
+    ];
+    let files: [Vec<u8>; 12] = [
+        CLEAN.into(),
+        gzip.finish().unwrap(),
+        zstd::encode_all(CLEAN.as_bytes(), 1).unwrap(),
+        format!("\u{feff}{}", CLEAN.replace('\n', "\r\n")).into(),
+        format!("\u{feff}{CLEAN}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        CLEAN.chars().map(|letter| letter as u8).collect(),
+        format!("Levels of 2024\n\n{CLEAN},,\n\n").into(),
+        "Time;Place;Level\n05.01.2024 10:00;Zürich;1.234,5\n20.02.2024 00:30;a, b;NA\n".into(),
+        "time\tplace\tlevel\nJan 5 2024 10:00 AM\tZürich\t1,234.5\nFeb 20 2024 12:30 AM\ta, b\t-\n".into(),
+        "time|place|level\n202401051000|Zürich|1.2345e3\n202402200030|a, b|\n".into(),
+        objects.join("\n").into(),
+        format!("[\n{}\n]", objects.join(",\n")).into(),
+    ];
+    for (index, contents) in files.iter().enumerate() {
+        site.write(&format!("f{index}"), contents);
+    }
+    let names: Vec<_> = (0..files.len()).map(|index| format!("f{index}")).collect();
+    site.load(&names.join(" "));
+    for name in &names {
+        assert_eq!(site.sql.rows(&format!("SELECT * FROM {name} ORDER BY 1")).await, CLEAN_ROWS, "{name}");
+    }
+    assert_eq!(site.sql.one("SELECT count(*) FROM timescaledb_information.hypertables").await, "12");
+}
+
+#[tokio::test]
+async fn no_value_changes_without_a_word() {
+    let site = LoadSite::start().await;
+    site.write(
+        "t.csv",
+        "date,code,id,country,address,amount,note\n\
+         2024013112,007,12345678901234567890,NA,192.168.100.200,(5), a\n\
+         2024013113,12,1,DE,192.168.100.201,NA,\"\"\n",
+    );
+    let said = site.load("t.csv").stdout;
+    for note in ["country: \"NA\" stays text", "amount: \"NA\" means NULL", "are negative", "note: spaces", "in UTC"] {
+        assert!(said.contains(note), "{note}: {said}");
+    }
+    assert_eq!(
+        site.sql.rows("SELECT * FROM t ORDER BY 1").await,
+        [
+            "2024-01-31 12:00:00+00|007|12345678901234567890|NA|192.168.100.200|-5|a",
+            "2024-01-31 13:00:00+00|12|1|DE|192.168.100.201|-|"
+        ]
+    );
+    site.write("both.json", r#"{"t": 1, "T": 2.50, "tags": {"a": [0.10]}}"#);
+    site.write("one.json", r#"{"T": 3}"#);
+    site.load("both.json one.json --table j");
+    assert_eq!(site.sql.rows("SELECT * FROM j ORDER BY 2").await, [r#"1|2.5|{"a": [0.10]}"#, "-|3|-"]);
+
+    site.write("boxes.txt", "xmin  ymin\n 1.5   2\n-3.25  4\n");
+    site.load("boxes.txt");
+    assert_eq!(site.sql.rows("SELECT xmin_2, ymin FROM boxes ORDER BY 2").await, ["1.5|2", "-3.25|4"]);
+
+    site.sql.run("CREATE TABLE narrow (day date, price numeric(5, 2))").await;
+    for (row, column) in [("1704448800,1", "day"), ("2024-01-05 10:00,1", "day"), ("2024-01-05,1.234e0", "price")] {
+        site.write("n.csv", format!("day,price\n{row}\n"));
+        site.assert_fails("n.csv --table narrow", &format!("n.csv, line 2, column {column}: "));
+    }
+}
+
+#[tokio::test]
+async fn an_ambiguous_file_stops_and_names_the_flag_that_decides() {
+    let site = LoadSite::start().await;
+    let cases = [
+        ("day,n\n01/02/2024,1\n", "--datestyle dmy", "2024-02-01|1"),
+        ("a;n\nx;1.234\n", "--decimal comma", "x|1234"),
+        ("day,n\n45296,1\n", "--epoch spreadsheet", "2024-01-05|1"),
+        ("time,n\n45296.4166666667,1\n", "--epoch spreadsheet", "2024-01-05 10:00:00+00|1"),
+        ("day,n\n,-\n2024-01-05,1\n", "--skip-after-header 1", "2024-01-05|1"),
+        ("day,n\nUTC,m/s\n2024-01-05,1\n2024-01-05,1\n", "--skip-after-header 1", "2024-01-05|1"),
+        ("a,n\n\"x,1\n", "--no-quotes", "\"x|1"),
+        ("level\n1,5\n1,5\n", "--delimiter ;", "1.5"),
+    ];
+    for (index, (contents, flag, row)) in cases.into_iter().enumerate() {
+        site.write(&format!("f{index}"), contents);
+        site.assert_fails(&format!("f{index}"), flag.split(' ').next().unwrap());
+        site.load(&format!("f{index} {flag}"));
+        assert_eq!(site.sql.one(&format!("SELECT DISTINCT * FROM f{index}")).await, row, "{contents}");
+    }
+    site.write("twice.json", "{\"a\": 1}\n{\"a\": 1, \"a\": 2}");
+    site.assert_fails("twice.json", "line 2: a key occurs twice");
+}
+
+#[tokio::test]
+async fn a_bad_file_loads_nothing_and_the_same_command_resumes() {
+    let site = LoadSite::start().await;
+    site.sql.run("CREATE TABLE t (n int2, note text DEFAULT 'none')").await;
+    site.write("a.csv", "n\n1\n");
+    site.write("b.csv", "Title\nn,note\n2,\"two\nlines\"\n\n70000,x\n");
+    site.assert_fails("a.csv b.csv --table t", "b.csv, line 6, column n: ");
+    assert_eq!(site.sql.rows("SELECT * FROM t").await, ["1|none"]);
+    site.write("b.csv", "n,note\n2,x\n");
+    assert!(site.load("a.csv b.csv --table t").stdout.contains("a.csv: skipped"));
+    site.load("a.csv --table t --again");
+    assert_eq!(site.sql.rows("SELECT n FROM t ORDER BY 1").await, ["1", "1", "2"]);
+
+    site.sql.run("CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE moods (mood mood)").await;
+    site.write("moods.csv", "mood\nsad\n\nangry\n");
+    site.assert_fails("moods.csv", "moods.csv, line 4, column mood: ");
+    site.write("stray.csv", "n\n1\n2\nabout 3\n4\n");
+    site.assert_fails("stray.csv", "stray.csv, line 4, column n: \"about 3\" is not a number");
+    assert_eq!(site.sql.one("SELECT to_regclass('stray')").await, "-");
+}
+
+#[tokio::test]
+async fn parquet_keeps_its_types_and_may_have_numbers_for_times() {
+    let site = LoadSite::start().await;
+    let values = r#"2::int2 AS n, 'null'::jsonb AS doc, 'NA' AS "Wind Speed", '\x5c'::bytea AS raw"#;
+    for (name, time) in [("typed", "timestamptz '2024-01-05 10:00Z'"), ("epoch", "1704448800000")] {
+        let query = format!("COPY (SELECT {time} AS \"openTime\", {values}) TO STDOUT (FORMAT parquet)");
+        site.write(&format!("{name}.parquet"), crate::parquet::copy_out(&site.sql, &query).await);
+        assert!(site.load(&format!("{name}.parquet")).stdout.contains("partition_column = 'opentime'"));
+        assert_eq!(site.sql.one(&format!("SELECT * FROM {name}")).await, r"2024-01-05 10:00:00+00|2|null|NA|\x5c");
+        let types = site.sql.rows(&format!("{TYPES} = '{name}'::regclass ORDER BY attnum")).await;
+        assert_eq!(types, ["timestamp with time zone", "smallint", "jsonb", "text", "bytea"]);
+    }
+}
+
+#[tokio::test]
+async fn a_dry_run_prints_the_script_that_creates_the_table() {
+    let site = LoadSite::start().await;
+    std::fs::copy(
+        repository().join("server/data/nycflights13/airports.csv.zst"),
+        site.directory.path().join("a.csv.zst"),
+    )
+    .unwrap();
+    site.write("Levels 2024.csv", CLEAN);
+    let mut command = binary();
+    command.args(["load", "--dry-run", "a.csv.zst", "Levels 2024.csv"]).current_dir(site.directory.path());
+    site.sql.run(&run(command).stdout).await;
+    assert_eq!(site.sql.one("SELECT hypertable_name FROM timescaledb_information.hypertables").await, "levels_2024");
+    site.load("a.csv.zst");
+    assert_eq!(site.sql.one("SELECT count(*), sum(alt) FROM a").await, "1458|1460064");
+}
+
+impl LoadSite {
+    async fn start() -> Self {
+        let node = Node::start();
+        Self { sql: node.connect().await, node, directory: tempfile::tempdir().unwrap() }
+    }
+
+    fn write(&self, name: &str, contents: impl AsRef<[u8]>) {
+        std::fs::write(self.directory.path().join(name), contents).unwrap();
+    }
+
+    fn run(&self, arguments: &str) -> Output {
+        let mut command = binary();
+        command.arg("load").args(arguments.split(' ')).current_dir(self.directory.path());
+        command.arg(format!("--to=postgresql://meridian@127.0.0.1:{}/meridian", self.node.sql_port()));
+        run(command)
+    }
+
+    #[track_caller]
+    fn load(&self, arguments: &str) -> Output {
+        let output = self.run(arguments);
+        assert_eq!(output.code, Some(0), "{arguments}: {output:?}");
+        output
+    }
+
+    #[track_caller]
+    fn assert_fails(&self, arguments: &str, message: &str) {
+        let output = self.run(arguments);
+        assert!(output.code == Some(1) && output.stderr.contains(message), "{arguments}: {output:?}");
+    }
+}

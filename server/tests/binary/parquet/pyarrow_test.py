@@ -1,0 +1,90 @@
+"""pyarrow reads Parquet files of the table `every`, and writes files for COPY. Prints `ok`."""
+
+import datetime
+import io
+import sys
+import uuid
+from decimal import Decimal
+
+import psycopg
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+connection = psycopg.connect(f"postgresql://meridian@127.0.0.1:{sys.argv[1]}/meridian", autocommit=True)
+KEY = uuid.UUID("a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11")
+
+
+def export(source: str, codec: str = "snappy") -> pa.Table:
+    with connection.cursor().copy(f"COPY {source} TO STDOUT (FORMAT parquet, COMPRESSION {codec})") as copy:
+        return pq.read_table(io.BytesIO(b"".join(copy)))
+
+
+def encode(table: pa.Table, **options: object) -> bytes:
+    file = io.BytesIO()
+    pq.write_table(table, file, **options)
+    return file.getvalue()
+
+
+def load(name: str, data: bytes) -> None:
+    with connection.cursor().copy(f"COPY {name} FROM STDIN (FORMAT parquet)") as copy:
+        copy.write(data)
+
+
+def rows(query: str) -> list[str]:
+    return [row[0] for row in connection.execute(query)]
+
+
+def check_codecs_and_pages() -> None:
+    expected = rows("SELECT every::text FROM every ORDER BY id")
+    for codec in ["none", "snappy", "gzip", "zstd", "lz4"]:
+        for version in ["1.0", "2.0"]:
+            load("back", encode(export("every", codec), compression=codec, data_page_version=version))
+            assert rows("SELECT back::text FROM back ORDER BY id") == expected, (codec, version)
+            connection.execute("DELETE FROM back")
+
+
+def check_our_types() -> None:
+    row = export("(SELECT * FROM every WHERE id = 1)").to_pylist()[0]
+    assert row["at"] == datetime.datetime(2024, 1, 5, 10, 0, 0, 123456, datetime.UTC)
+    assert (row["key"], row["price"], row["free"], row["ints"]) == (KEY, Decimal("12.50"), "1.500", [1, None])
+    assert export("(SELECT day FROM every WHERE id = 2)")["day"].cast(pa.int32()).to_pylist() == [-(2**31) + 1]
+
+
+def check_foreign_types() -> None:
+    parts = [pa.array([0], pa.timestamp("ms", "Europe/Berlin")), pa.array([float("nan")])]
+    record = pa.StructArray.from_arrays([*parts, pa.array([KEY.bytes], pa.uuid())], ["at", "x", "key"])
+    cases = [
+        (pa.array([2**64 - 1], pa.uint64()), "numeric", "18446744073709551615"),
+        (pa.array([1500], pa.timestamp("ns")), "timestamp", "1970-01-01 00:00:00.000002"),
+        (pa.array([[1999]], pa.list_(pa.timestamp("ns"))), "timestamp[]", '{"1970-01-01 00:00:00.000002"}'),
+        (pa.array([1999], pa.time64("ns")), "time", "00:00:00.000002"),
+        (pa.array([1999], pa.duration("ns")), "interval", "00:00:00.000002"),
+        (pa.array(["a"]).dictionary_encode(), "text", "a"),
+        (pa.array([b"a"]), "text", "a"),
+        (pa.array([[[1], None]]), "jsonb", "[[1], null]"),
+        (pa.array([[(1, True)]], pa.map_(pa.int32(), pa.bool_())), "jsonb", '{"1": true}'),
+        (record, "jsonb", f'{{"x": "NaN", "at": "1970-01-01T00:00:00+00:00", "key": "{KEY}"}}'),
+    ]
+    for index, (array, sql_type, expected) in enumerate(cases):
+        connection.execute(f"CREATE TABLE t{index} (v {sql_type})")
+        load(f"t{index}", encode(pa.table({"v": array})))
+        assert rows(f"SELECT v::text FROM t{index}") == [expected], array.type
+    far = pa.table({"wall": [datetime.datetime(9999, 12, 31)]})
+    load("back", encode(far, use_deprecated_int96_timestamps=True, store_schema=False))
+    assert rows("SELECT wall::text FROM back") == ["9999-12-31 00:00:00"]
+
+
+def check_checksums() -> None:
+    data = encode(pa.table({"note": ["original"]}), compression="none", write_page_checksum=True)
+    try:
+        load("back", data.replace(b"original", b"altered!"))
+    except psycopg.errors.BadCopyFileFormat:
+        return
+    raise AssertionError("a page with a wrong checksum was read")
+
+
+check_codecs_and_pages()
+check_our_types()
+check_foreign_types()
+check_checksums()
+print("ok")
