@@ -8,6 +8,9 @@ use serde_json::{Map, Value};
 use super::input::TextReader;
 use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
 
+/// Lines above JSON that count as its title. Further down, an object is likelier a value of a text file.
+const TITLE_LINES_MAX: usize = 5;
+
 pub(super) struct JsonReader {
     input: TextReader,
     /// The keys in the order of their first appearance.
@@ -18,8 +21,9 @@ pub(super) struct JsonReader {
 }
 
 impl JsonReader {
-    pub(super) fn new(input: TextReader) -> Self {
-        Self { input, names: Vec::new(), positions: HashMap::new(), line: 1, is_in_array: false }
+    pub(super) fn open(mut input: TextReader, skipped_lines: u64) -> io::Result<Self> {
+        (0..skipped_lines).try_for_each(|_| input.skip_until(b'\n').map(drop))?;
+        Ok(Self { input, names: Vec::new(), positions: HashMap::new(), line: skipped_lines + 1, is_in_array: false })
     }
 
     pub(super) fn read(&mut self, record: &mut TextRecord) -> io::Result<bool> {
@@ -108,7 +112,16 @@ impl JsonReader {
     }
 }
 
-pub(super) fn is_json(head: &[u8]) -> bool {
+/// Number of lines above the JSON in a file's first bytes. JSON below a title would otherwise be read as CSV.
+pub(super) fn lines_before_json(head: &[u8], skipped_lines: u64) -> Option<u64> {
+    let starts = std::iter::once(0).chain(memchr::memchr_iter(b'\n', head).map(|end| end + 1));
+    let mut lines = (0u64..).zip(starts).skip(skipped_lines as usize).take(TITLE_LINES_MAX + 1);
+    // Below a quote, a line may be a part of a CSV field.
+    let is_below_quote = |count: u64, start: usize| count > skipped_lines && head[..start].contains(&b'"');
+    lines.find(|(count, start)| is_json(&head[*start..]) && !is_below_quote(*count, *start)).map(|(count, _)| count)
+}
+
+fn is_json(head: &[u8]) -> bool {
     let mut tokens = head.iter().filter(|byte| !byte.is_ascii_whitespace());
     matches!((tokens.next(), tokens.next()), (Some(b'{'), Some(b'"' | b'}')) | (Some(b'['), Some(b'{' | b'[' | b']')))
 }

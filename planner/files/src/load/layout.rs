@@ -8,7 +8,7 @@ use encoding_rs::Encoding;
 use super::dates::{DateShape, is_time_of_day};
 use super::delimited::DelimitedReader;
 use super::input::InputFile;
-use super::json::{JsonReader, is_json};
+use super::json::{JsonReader, lines_before_json};
 use super::numbers::write_number;
 use super::options::{LoadOptions, is_missing, show_value};
 use super::record::{TextRecord, malformed};
@@ -35,8 +35,15 @@ impl TextLayout {
     pub(super) fn detect(input: &InputFile, options: &LoadOptions) -> io::Result<Self> {
         let encoding = input.find_encoding(options)?;
         let mut layout = Self { encoding, delimiter: None, skipped_lines: 0, has_header: true, names: Vec::new() };
-        if options.delimiter.is_none() && is_json(input.text(encoding)?.fill_buf()?) {
-            return Ok(layout);
+        if options.delimiter.is_none() {
+            let skipped_lines = options.lines_before_header.unwrap_or(0);
+            match lines_before_json(input.text(encoding)?.fill_buf()?, skipped_lines) {
+                Some(count) if count == skipped_lines => return Ok(Self { skipped_lines, ..layout }),
+                Some(count) => {
+                    return Err(malformed(count + 1, &format!("JSON begins here: use --skip {count}, or --delimiter")));
+                }
+                None => {}
+            }
         }
         let (delimiter, (rows, error)) = pick_delimiter(input, encoding, options)?;
         let Some(first) = rows.first() else { return Err(error.unwrap_or_else(|| io::Error::other("it is empty"))) };
@@ -67,7 +74,7 @@ impl TextLayout {
     ) -> io::Result<Vec<String>> {
         let (text, mut record) = (input.text(self.encoding)?, TextRecord::default());
         let Some(delimiter) = self.delimiter else {
-            let mut reader = JsonReader::new(text);
+            let mut reader = JsonReader::open(text, self.skipped_lines)?;
             while reader.read(&mut record)? && visit(&record) {}
             return Ok(reader.names);
         };
