@@ -150,7 +150,8 @@ SELECT n.nspname AS schema, c.relname AS name, format('%I.%I', n.nspname, c.reln
                 ORDER BY a.attnum) AS columns
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid
 WHERE c.relkind IN ('r', 'v', 'm', 'p') AND a.attnum > 0 AND NOT a.attisdropped
-  AND n.nspname NOT IN ('pg_catalog', 'information_schema', '_timescaledb_internal', 'timescaledb_experimental')
+  AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'timescaledb_experimental')
+  AND n.nspname NOT IN ('_timescaledb_internal', '_timescaledb_catalog')
   AND (n.nspname LIKE '%\_information' OR has_schema_privilege(n.oid, 'usage')
        AND has_table_privilege(c.oid, 'select, insert, update, delete'))
 GROUP BY 1, 2, 3, 4, 5 ORDER BY n.nspname <> current_schema(), n.nspname LIKE '%\_information', 1, 2
