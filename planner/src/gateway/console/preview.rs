@@ -53,6 +53,7 @@ fn first_lines(copy: &FileCopy, first: &[u8], options: &LoadOptions) -> Result<O
     let end = memchr::memchr_iter(b'\n', first).nth(ROWS_MAX - 1).map_or(first.len(), |at| at + 1);
     let columns: Vec<_> = copy.columns().map(|column| (column.name.clone(), column.sql_type.clone())).collect();
     let mut decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Text), &columns, options.format.clone());
-    let decoded = decoder.push(&first[..end]).and_then(|()| decoder.finish());
-    decoded.map_err(|error| copy.check_values(options).err().unwrap_or_else(|| SqlError::of_copy(error, "")))
+    let explained = |error| copy.check_values(options).err().unwrap_or_else(|| SqlError::of_copy(error, ""));
+    decoder.push(&first[..end]).map_err(explained)?;
+    decoder.finish().map_err(explained)
 }

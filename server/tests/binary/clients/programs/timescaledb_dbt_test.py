@@ -23,7 +23,9 @@ def dbt(*arguments: str) -> str:
     return run(str(Path(sys.executable).with_name("dbt")), "--quiet", *arguments)
 
 
-ROWS = "SELECT timestamptz '2024-01-01Z' + n * interval '12 hours' AS time, n % 2 AS site, n FROM generate_series(0, 3) n"
+ROWS = (
+    "SELECT timestamptz '2024-01-01Z' + n * interval '12 hours' AS time, n % 2 AS site, n FROM generate_series(0, 3) n"
+)
 policies = {
     "compression": {"after": "interval '90 years'", "segmentby": ["site"], "orderby": "time DESC"},
     "retention_policy": {"drop_after": "interval '100 years'"},
@@ -35,12 +37,22 @@ model("existing", "--", materialized="virtual_hypertable", chunk_time_interval="
 model("readings", ROWS, reorder_policy={"index": {"columns": ["n"]}, "create_index": True}, **hypertable, **policies)
 by_site = {"column_name": "site", "type": "by_hash", "number_partitions": 2}
 model("empty", ROWS, empty_hypertable=True, dimensions=[by_site], **hypertable)
-model("counted", "SELECT 1::bigint AS time", integer_now_func="tick", integer_now_func_sql="SELECT 5::bigint", **hypertable)
+model(
+    "counted",
+    "SELECT 1::bigint AS time",
+    integer_now_func="tick",
+    integer_now_func_sql="SELECT 5::bigint",
+    **hypertable,
+)
 model(
     "daily",
     "SELECT time_bucket(interval '1 day', time) AS day, sum(n) FROM {{ ref('readings') }} GROUP BY 1",
     materialized="continuous_aggregate",
-    refresh_policy={"start_offset": "interval '30 days'", "end_offset": "null", "schedule_interval": "interval '1 day'"},
+    refresh_policy={
+        "start_offset": "interval '30 days'",
+        "end_offset": "null",
+        "schedule_interval": "interval '1 day'",
+    },
     indexes=[{"columns": ["sum"]}],
 )
 

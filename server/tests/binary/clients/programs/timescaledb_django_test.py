@@ -11,7 +11,9 @@ from timescale.db.models.aggregates import First, Last
 from timescale.db.models.fields import TimescaleDateTimeField
 from timescale.db.models.managers import TimescaleManager
 
-settings.configure(DATABASES={"default": {"ENGINE": "timescale.db.backends.postgresql", "NAME": "app"}}, TIME_ZONE="UTC")
+settings.configure(
+    DATABASES={"default": {"ENGINE": "timescale.db.backends.postgresql", "NAME": "app"}}, TIME_ZONE="UTC"
+)
 django.setup()
 START, DAY = datetime(2024, 1, 1, tzinfo=UTC), timedelta(days=1)
 
