@@ -73,6 +73,8 @@ impl Session {
     pub fn on_error(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.copy = None;
+            // A query that fails while its rows are sent has committed nothing, so its notifications are not in doubt.
+            let is_uncommitted = !self.code.is_in_write();
             self.code.reset();
             if let Some(open) = &mut self.transaction {
                 open.drop_statement();
@@ -88,7 +90,7 @@ impl Session {
                 }
                 Some(_) => self.rollback().await,
                 None => {
-                    self.notifications.abort(false);
+                    self.notifications.abort(is_uncommitted);
                     self.settings().end_autocommit(false);
                 }
             }

@@ -59,10 +59,12 @@ fn only_committed_notifications_are_sent() {
     node.assert_no_panic();
 }
 
-#[test]
+#[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
-fn postgresql_sends_the_same() {
-    check_cases(Postgres::start().port());
+async fn postgresql_sends_the_same() {
+    let postgres = Postgres::start();
+    postgres.connect().await.run("CREATE DATABASE meridian").await;
+    check_cases(postgres.port());
 }
 
 #[tokio::test]

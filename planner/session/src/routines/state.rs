@@ -146,6 +146,11 @@ impl Code {
         }
     }
 
+    /// Whether the statement at hand changes rows.
+    pub(crate) fn is_in_write(&self) -> bool {
+        self.running.may_fire
+    }
+
     /// Forgets code that an error or a dropped future has left half-way.
     pub(crate) fn reset(&mut self) {
         (self.level, self.running, self.cache) = Default::default();

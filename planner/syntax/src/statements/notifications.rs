@@ -2,6 +2,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::notifications::ListenChange;
+use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::tokenizer::Token;
 
 use crate::statement::Statement;
@@ -10,22 +11,27 @@ use crate::tokens::Cursor;
 /// `LISTEN channel`
 pub(crate) fn listen(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
-    let channel = cursor.identifier()?;
+    let channel = channel_name(cursor)?;
     cursor.expect_end().map(|()| Statement::Listen(ListenChange::Listen(channel)))
 }
 
 /// `UNLISTEN {* | channel}`
 pub(crate) fn unlisten(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
-    let channel = if cursor.eat(&Token::Mul) { None } else { Some(cursor.identifier()?) };
+    let channel = if cursor.eat(&Token::Mul) { None } else { Some(channel_name(cursor)?) };
     cursor.expect_end().map(|()| Statement::Listen(ListenChange::Unlisten(channel)))
 }
 
 /// `NOTIFY channel [, 'payload']`
 pub(crate) fn notify(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
-    let channel = cursor.identifier()?;
+    let channel = channel_name(cursor)?;
     let payload =
         if cursor.eat(&Token::Comma) { cursor.string().ok_or_else(|| cursor.error())? } else { String::new() };
     cursor.expect_end().map(|()| Statement::Notify { channel, payload })
+}
+
+fn channel_name(cursor: &mut Cursor) -> Result<String, SqlError> {
+    let name = cursor.identifier()?;
+    if name.is_empty() { Err(SqlError::new(SYNTAX_ERROR, "a quoted name cannot be empty")) } else { Ok(name) }
 }

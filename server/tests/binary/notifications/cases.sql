@@ -77,7 +77,7 @@ SELECT tried(n) FROM generate_series(-1, 1) n -- -1 1
 CREATE TABLE u (n int, d int DEFAULT tried(5))
 INSERT INTO u VALUES (0) RETURNING tried(n) -- 5
 CREATE FUNCTION quiet(n int) RETURNS int STABLE LANGUAGE sql AS $$ SELECT pg_notify('c', n::text); SELECT n $$
-SELECT quiet(d) FROM u -- 5
+SELECT quiet(d + 5) FROM u -- 5
 SELECT 1 / quiet(n) FROM u -- 22012
 CREATE FUNCTION loud() RETURNS void LANGUAGE sql AS $$ NOTIFY c, 'a' $$
 SELECT loud() -- a
