@@ -37,13 +37,20 @@ impl Twins {
     }
 }
 
-/// Compresses all rows of the hypertables that have compression enabled.
+/// Compresses all rows of the hypertables that have compression enabled, whatever role a script has set.
 pub async fn compress_all(sql: &Sql) {
+    let role = sql.rows("SELECT quote_ident(current_user) WHERE current_user <> session_user").await.pop();
+    if role.is_some() {
+        sql.run("RESET ROLE").await;
+    }
     let tables = "SELECT hypertable_schema || '.' || hypertable_name FROM timescaledb_information.hypertables WHERE compression_enabled";
     for table in sql.rows(tables).await {
         for chunk in sql.rows(&format!("SELECT compress_chunk(chunk, true) FROM show_chunks('{table}') chunk")).await {
             sql.run(&format!("CALL recompress_chunk('{chunk}', true)")).await;
         }
+    }
+    if let Some(role) = role {
+        sql.run(&format!("SET ROLE {role}")).await;
     }
 }
 
