@@ -174,7 +174,7 @@ mod tests {
             assert_eq!(told(&error).to_string(), format!("{expected}; `--help` tells more"));
         };
         check(&["start", "--bogus"], "unexpected argument '--bogus' found");
-        check(&["nod"], "unrecognized subcommand 'nod'; tip: a similar subcommand exists: 'node'");
+        check(&["clustr"], "unrecognized subcommand 'clustr'; tip: a similar subcommand exists: 'cluster'");
         check(&["node", "remove"], "the following required arguments were not provided: <NODE>");
         check(
             &["node", "list", "--cluster", "a:1,b"],

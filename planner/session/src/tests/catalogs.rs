@@ -20,7 +20,7 @@ fn fails(columns: &str, sqlstate: &str, message: &str) {
 fn tables_and_their_columns_are_rows() {
     let tables = "SELECT c.relname, c.relkind, n.nspname FROM pg_catalog.pg_class c \
                   JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname !~ '^pg_' \
-                  AND n.nspname !~ 'information|experimental' ORDER BY 1";
+                  AND n.nspname !~ 'information|timescaledb' ORDER BY 1";
     assert_eq!(rows(tables), ["hosts|r|public", "metrics|r|public"]);
     let columns = "SELECT attnum, attname, format_type(atttypid, atttypmod), attnotnull FROM pg_attribute \
                    WHERE attrelid = 'metrics'::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum";

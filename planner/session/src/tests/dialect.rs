@@ -131,7 +131,7 @@ fn errors_are_postgresqls() {
     check("SELECT m.nothing FROM metrics m", "42703", "column m.nothing does not exist");
     check("SELECT x.v FROM metrics m", "42P01", "missing FROM-clause entry for table \"x\"");
     check("SELECT frob(1)", "42883", "function frob(integer) does not exist");
-    check("SELECT 'a'::geometry", "42704", "type \"geometry\" does not exist");
+    check("SELECT 'a'::gadget", "42704", "type \"gadget\" does not exist");
     check(
         "SELECT host FROM metrics m JOIN hosts h ON m.host = h.host",
         "42702",
