@@ -262,10 +262,14 @@ impl Discovery {
         }
     }
 
-    /// All addresses that may know more: the peers, and the access nodes in the catalog. This includes the node's own
-    /// last address if it has changed, since a process may run there on a copy of the folder.
+    /// All addresses that may know more: the peers, the members, and the access nodes in the catalog. This includes the
+    /// node's own last address if it has changed, since a process may run there on a copy of the folder.
     fn addresses(&self) -> Vec<String> {
         let mut addresses = self.options.peers.clone();
+        // After a start the catalog lacks all entries since its last image, until a leader has committed them again.
+        let members = self.group.membership();
+        let members = members.voters.union(&members.learners);
+        addresses.extend(members.filter_map(|member| self.group.address_of(NodeId(*member))));
         let known = self.group.read(|state| {
             let nodes = state.catalog.access_nodes();
             nodes.map(|node| (node.id, node.address.clone())).collect::<Vec<_>>()

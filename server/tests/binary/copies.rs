@@ -159,6 +159,30 @@ async fn a_former_leader_that_returns_at_another_address_is_found_by_its_success
 }
 
 #[tokio::test]
+async fn a_member_that_moves_finds_a_leader_that_has_moved_meanwhile() {
+    let mut cluster = Cluster::start(3, 1);
+    cluster.wait_voters(3);
+    // The member must have stored that it is a voter.
+    cluster.connect().await.run("CREATE TABLE t (v int)").await;
+    cluster.access[1].connect().await.run("SELECT * FROM t").await;
+    cluster.access[1].kill();
+    cluster.access[0].kill();
+    cluster.access[0] = stray(copy(cluster.access[0].folder(), "an1-moved"), "an1");
+    cluster.access[0].run();
+    cluster.access[0].wait_ready();
+    // A leader that stops hands its office over.
+    while cluster.leader() != 0 {
+        cluster.access[2].stop();
+        cluster.access[2].run();
+        cluster.access[2].wait_ready();
+    }
+    let mut moved = stray(copy(cluster.access[1].folder(), "an2-moved"), "an2");
+    moved.run();
+    moved.wait_ready();
+    assert_eq!(moved.connect().await.one("SELECT count(*) FROM t").await, "0");
+}
+
+#[tokio::test]
 async fn an_only_access_node_hears_from_data_nodes_that_it_was_started_elsewhere() {
     let mut cluster = Cluster::start(1, 1);
     cluster.access[0].signal(Signal::SIGSTOP);
