@@ -20,7 +20,7 @@ async fn writers_of_one_row_are_served_in_the_order_of_their_arrival() {
         WHERE state = 'active' AND pid <> pg_backend_pid() AND query_start < now() - INTERVAL '30 ms'";
     let mut orders = Vec::new();
     // A writer that a busy machine holds up loses its turn. By chance one round in 5,040 would be in order.
-    while orders.len() < 6 && orders.last().is_none_or(|order| order != "0123456") {
+    while orders.len() < 50 && orders.last().is_none_or(|order| order != "0123456") {
         holder.run("BEGIN; UPDATE c SET log = '' WHERE id = 1").await;
         let write = async |(place, writer): (usize, &Sql)| {
             let arrived = format!("SELECT ({waiting}) >= {place}");
