@@ -23,6 +23,11 @@ pub trait Catalog {
         self.relation(name)
     }
 
+    /// Fails if the text names a relation in a schema that the role may not use.
+    fn check_relation_name(&self, _text: &str) -> Result<()> {
+        Ok(())
+    }
+
     /// The policies on a table, a chunk or the stored rows of a continuous aggregate; `None` if the role is exempt.
     fn policies(&self, table: &Name) -> Result<Option<TablePolicies<'_>>>;
 

@@ -118,6 +118,11 @@ impl Relations for StatementCatalog {
         Ok(Some((view.clone(), query)))
     }
 
+    fn check_relation_name(&self, text: &str) -> Result<(), SqlError> {
+        let Ok(name @ Name { schema: Some(_), .. }) = Name::parse_in(&self.database, text) else { return Ok(()) };
+        self.namespace_of(&name).map_or(Ok(()), |namespace| self.check_lookup(namespace))
+    }
+
     fn is_in_view(&self) -> bool {
         self.is_in_view
     }

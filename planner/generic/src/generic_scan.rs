@@ -80,6 +80,10 @@ impl Relations for GenericCatalog<'_> {
         self.catalog.check_read(schema, name)
     }
 
+    fn check_relation_name(&self, text: &str) -> Result<(), SqlError> {
+        self.catalog.check_relation_name(text)
+    }
+
     fn policies(&self, name: &Name) -> Result<Option<AppliedPolicies>, SqlError> {
         let Some(applied) = self.catalog.policies(name)? else { return Ok(None) };
         if applied.aggregate.is_some() {

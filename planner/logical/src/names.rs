@@ -123,6 +123,10 @@ impl Catalog for Names<'_> {
         self.statement.is_some_and(|statement| statement.generic.is_some())
     }
 
+    fn check_relation_name(&self, text: &str) -> Result<(), SqlError> {
+        self.relations().check_relation_name(text)
+    }
+
     fn is_in_view(&self) -> bool {
         self.relations().is_in_view()
     }

@@ -42,6 +42,9 @@ pub trait Relations: Send + Sync {
 
     fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError>;
 
+    /// Fails if the text names a relation in a schema that the role may not use.
+    fn check_relation_name(&self, text: &str) -> Result<(), SqlError>;
+
     /// Whether these are the relations of a stored view's query.
     fn is_in_view(&self) -> bool {
         false

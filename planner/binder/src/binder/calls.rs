@@ -192,6 +192,9 @@ impl Binder<'_> {
         candidate.check_determined(&given)?;
         let mut placed = Vec::with_capacity(given.values.len());
         for ((value, wanted), place) in given.values.into_iter().zip(&instance.arguments).zip(&candidate.places) {
+            if function.parameters[*place].of == Pattern::Object {
+                self.check_relation_name(&value)?;
+            }
             let value = match (&value.node, wanted) {
                 // Digits in quotes are seconds. Those of a driver's string parameter are a number.
                 (Node::Literal(Some(_)), _)

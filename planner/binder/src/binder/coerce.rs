@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use datafusion::common::ScalarValue;
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{CANNOT_COERCE, DATATYPE_MISMATCH};
 
@@ -16,6 +17,9 @@ impl Binder<'_> {
     /// Converts a value by a cast that is known to exist. A literal is read as the type, a parameter takes it.
     pub(super) fn convert(&mut self, value: Expr, to: &Type, typmod: Option<Typmod>, context: Context) -> Result<Expr> {
         let place = value.place;
+        if *to == Type::Catalog(CatalogType::Regclass) {
+            self.check_relation_name(&value)?;
+        }
         let value = match value.node {
             _ if *to == Type::Unknown => return Ok(value),
             Node::Literal(text) => self.read_literal(text, to, typmod).map_err(|error| error.at(place))?,
@@ -32,6 +36,16 @@ impl Binder<'_> {
         let typmod =
             typmod.or(value.typmod.filter(|_| (value.of.innermost(), to.innermost()) == (&Type::Char, &Type::Char)));
         Ok(Expr { node: Node::Cast(Box::new(value), context), of: to.clone(), typmod, place })
+    }
+
+    /// A literal that names a relation needs USAGE on its schema. A stored one was checked when it was written.
+    pub(super) fn check_relation_name(&self, value: &Expr) -> Result<()> {
+        match &value.node {
+            Node::Literal(Some(name)) if value.place.is_some() && !self.is_stored() => {
+                self.catalog.check_relation_name(name).map_err(|error| error.at(value.place))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn implicit(&mut self, value: Expr, to: &Type) -> Result<Expr> {

@@ -7,6 +7,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::identifiers::Objects;
+use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::tokens::{Cursor, tokenize};
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use meridian_proto::workspace::workspace_of;
@@ -389,6 +390,9 @@ fn found(context: &Context, arguments: &Arguments, catalog_type: CatalogType) ->
     // A number is not accepted as a name here.
     if name.trim().parse::<u32>().is_ok() {
         return Ok(Value::Null);
+    }
+    if catalog_type == CatalogType::Regclass {
+        context.objects.catalog.check_relation_name(name)?;
     }
     match context.objects.find(catalog_type, name) {
         Ok(oid) => Ok(oid.into()),

@@ -125,3 +125,30 @@ DROP SCHEMA closed CASCADE;
 DROP TABLE t CASCADE;
 DROP OWNED BY view_reader, view_other;
 DROP ROLE view_reader, view_other;
+
+-- A name in a literal needs USAGE on its schema. An OID does not, nor does a name that is stored.
+RESET ROLE;
+CREATE SCHEMA payroll;
+CREATE TABLE payroll.pay (n int);
+CREATE SEQUENCE payroll.numbers;
+CREATE ROLE outsider;
+CREATE VIEW pay_size AS SELECT pg_relation_size('payroll.pay') >= 0 AS has_size, 'payroll.pay'::regclass::text AS name;
+CREATE TABLE slips (n bigint DEFAULT nextval('payroll.numbers'::regclass));
+GRANT USAGE ON SCHEMA s TO outsider;
+GRANT ALL ON pay_size, slips, payroll.numbers TO outsider;
+SET ROLE outsider;
+SELECT 'payroll.pay'::regclass;
+--> error 42501
+SELECT to_regclass('payroll.pay');
+--> error 42501
+SELECT pg_relation_size('payroll.pay');
+--> error 42501
+SELECT nextval('payroll.numbers');
+--> error 42501
+SELECT pg_relation_size(oid) >= 0 FROM pg_class WHERE relname = 'pay';
+SELECT * FROM pay_size;
+INSERT INTO slips DEFAULT VALUES RETURNING n;
+RESET ROLE;
+DROP OWNED BY outsider;
+DROP ROLE outsider;
+DROP SCHEMA payroll CASCADE;
