@@ -63,3 +63,11 @@ CREATE FUNCTION copy_b() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.a := N
 CREATE TRIGGER copy_b BEFORE UPDATE ON sized FOR EACH ROW EXECUTE FUNCTION copy_b();
 UPDATE sized SET b = 3;
 DELETE FROM fired RETURNING *;
+
+-- So does a function in a subquery, in a branch of UNION ALL and in its VALUES.
+CREATE TABLE counts (n bigint);
+CREATE FUNCTION counted() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM counts); END';
+INSERT INTO counts SELECT counted() UNION ALL VALUES (counted()), (7), (counted()) RETURNING n;
+INSERT INTO counts SELECT x FROM (SELECT counted() x, g FROM generate_series(1, 4) g) s WHERE g <> 2 RETURNING n;
+INSERT INTO counts SELECT x FROM (SELECT counted() x, 1 / (g - 2) y FROM generate_series(1, 3) g) s RETURNING n;
+INSERT INTO counts SELECT x FROM (SELECT counted() x, 1 / (g - 2) y FROM generate_series(1, 3) g WHERE g <> 2) s WHERE y > 0 RETURNING n;

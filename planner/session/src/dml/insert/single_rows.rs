@@ -103,10 +103,13 @@ impl WriteExecutor<'_> {
         let results = Some(insert.into()).filter(|clauses| self.results_read(*clauses, context));
         for Branch { source, readers } in &branches {
             let mut feed = self.start_feed(source, None, context).await?;
-            while !feed.is_done() {
+            'rows: while !feed.is_done() {
                 let Some(mut row) = self.next_row(&mut feed, context).await? else { continue };
                 for reader in readers {
                     row = self.evaluate_now(reader, &row, None, context).await?;
+                    if row.num_rows() == 0 {
+                        continue 'rows;
+                    }
                 }
                 if renews {
                     maker = self.recompile(writer, insert, context)?;
