@@ -34,6 +34,7 @@ mod set_operations;
 mod pull_up;
 mod fences;
 mod policies;
+mod positions;
 mod from;
 mod limits;
 mod select;

@@ -60,6 +60,7 @@ async fn a_correlated_subquery_skips_or_awaits_a_locked_row() {
     };
     assert_eq!(other.one(&first("SKIP LOCKED")).await, "20");
     assert_eq!(other.fail(&first("NOWAIT")).await.0, "55P03");
+    assert_eq!(other.fail(&first("").replace("LIMIT 1", "LIMIT n + 1")).await.0, "0A000");
     let waiting = first("");
     assert_eq!(other.fail(&format!("SET LOCAL lock_timeout = 50; {waiting}")).await.0, "55P03");
     other.run("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE t").await;

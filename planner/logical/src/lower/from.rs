@@ -16,6 +16,7 @@ use meridian_planner_binder::types::Field;
 use meridian_planner_syntax::name::Name;
 
 use super::lazy::{filter_late, take_late_terms};
+use super::positions::{sorted_by_position, with_positions};
 use super::sets::reading;
 use super::subqueries::subquery;
 use super::value::joined;
@@ -108,7 +109,13 @@ impl Lowering<'_> {
             Source::Table { table, is_only, sample } => self.scan(table, &relation.alias, *is_only, sample.as_ref())?,
             Source::Given => return self.frame().given.take().ok_or_else(|| lost("a row")),
             source => {
-                let rows = self.apart(|lowering| lowering.rows_of(source, relation, conditions))?;
+                let rows =
+                    self.apart(|lowering| match with_positions(query, relation).filter(|_| !has_effects(relation)) {
+                        Some(numbered) => {
+                            lowering.rows_of(&numbered.source, &numbered, conditions).map(sorted_by_position)
+                        }
+                        None => lowering.rows_of(source, relation, conditions),
+                    })?;
                 let labels = columns.iter().map(|column| column.name.as_str());
                 let rows = self.project(rows.plan, labels.zip(rows.columns).collect())?;
                 let plan = self.bound_depth(rows.plan)?;

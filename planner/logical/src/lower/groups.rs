@@ -1,13 +1,16 @@
 //! GROUP BY with its grouping sets and HAVING, and DISTINCT. Of equal values with other bytes, a group shows one.
 
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::common::Column;
 use datafusion::common::ExprSchema;
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, GroupingSet, LogicalPlan, Operator};
+use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::tree::{self, Groups, Node, Query};
 use meridian_planner_binder::types::Type;
+use meridian_proto::sqlstate::TOO_MANY_COLUMNS;
 
 use super::aggregates::{Clauses, Sink};
 use super::keys::Use;
@@ -81,6 +84,7 @@ impl Lowering<'_> {
         groups: &Groups,
         mut sink: Sink,
     ) -> Result<(LogicalPlan, Vec<[Value; 2]>)> {
+        check_set_width(groups)?;
         let (mut keys, mut shown) = (Vec::new(), Vec::new());
         for (value, key) in values.into_iter().zip(&groups.keys) {
             keys.push(self.key(value.clone(), &key.of, Use::Hash)?);
@@ -153,4 +157,16 @@ impl Lowering<'_> {
         let (plan, keys) = self.aggregated(rows.plan, rows.columns, types, Sink::default())?;
         self.project(plan, keys.into_iter().map(|[_, shown]| ("column", shown)).collect())
     }
+}
+
+/// DataFusion tells grouping sets apart by 64 bits: one for each key, and the number of a repeated set.
+fn check_set_width(groups: &Groups) -> Result<()> {
+    let mut counts: HashMap<BTreeSet<&usize>, u32> = HashMap::new();
+    groups.sets.iter().for_each(|set| *counts.entry(set.iter().collect()).or_default() += 1);
+    let repeat_bits = counts.into_values().max().unwrap_or(1).next_power_of_two().ilog2();
+    let keys_max = (u64::BITS - repeat_bits) as usize;
+    if groups.keys.len() > keys_max {
+        return Err(SqlError::new(TOO_MANY_COLUMNS, format!("these grouping sets can have at most {keys_max} keys")));
+    }
+    Ok(())
 }

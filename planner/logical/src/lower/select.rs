@@ -7,6 +7,7 @@ use datafusion::logical_expr::Operator;
 use datafusion::logical_expr::{
     Distinct as DistinctPlan, DistinctOn, Expr, FetchType, Limit, LogicalPlan, LogicalPlanBuilder, SkipType, SortExpr,
 };
+use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{Implementation, Volatility};
 use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, Distinct, Node, Order, Query};
@@ -25,7 +26,7 @@ use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::guards::may_fail;
 use crate::rules::partial_functions::{is_fallible, is_partial};
-use crate::rules::sorted_inputs::{ALL_ROWS, keep_sort};
+use crate::rules::sorted_inputs::{ALL_ROWS, keep_sort, restore_order};
 
 impl Lowering<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<Rows> {
@@ -49,7 +50,10 @@ impl Lowering<'_> {
             let ctes = lowering.ctes(query)?;
             let Rows { plan, columns: keys } = lowering.before_targets(query)?;
             lowering.frame().is_in_target = true;
-            let (rows, order) = lowering.targets(plan, query, &keys, keeps_keys)?;
+            let (mut rows, order) = lowering.targets(plan, query, &keys, keeps_keys)?;
+            if lowering.frames.len() == 1 && lowering.has_subqueries && query.order.is_empty() {
+                rows.plan = restore_order(rows.plan)?;
+            }
             Ok((Rows { plan: with_ctes(rows.plan, ctes)?, ..rows }, order))
         })
     }
@@ -127,6 +131,10 @@ impl Lowering<'_> {
         };
         if !late_terms.is_empty() {
             plan = filtered(keep_sort(plan)?, joined(late_terms, Operator::And))?;
+        }
+        if query.correlated_lock.is_some() && has_computed_limit(query) {
+            // The filter on the numbers of the rows would come after all of them are locked.
+            return Err(SqlError::unsupported("row locks in a correlated subquery need a constant LIMIT and OFFSET"));
         }
         plan = self.lock_rows(plan, query)?;
         plan = self.limit(plan, query, &order)?;

@@ -13,6 +13,7 @@ use datafusion::logical_expr::{
 use meridian_fragment::TreeWalk;
 
 use super::barrier::SecurityBarrier;
+use super::decorrelate::{outer_columns, subquery_of};
 use super::inherited_order::{BranchRows, KeyedRows, is_union};
 
 /// A limit that no input reaches.
@@ -28,15 +29,43 @@ pub(crate) fn keep_order(plan: LogicalPlan) -> Result<LogicalPlan> {
         return Ok(plan);
     }
     // A correlated plan becomes a join, which keeps no order.
-    let is_correlated = !plan.all_out_ref_exprs().is_empty();
+    let is_joined = !plan.all_out_ref_exprs().is_empty() || joins_after_sort(&plan);
     let explicit = match &plan {
-        LogicalPlan::Aggregate(aggregate) if is_correlated || is_union(&aggregate.input) => {
-            ordered_aggregate(aggregate)?
-        }
-        LogicalPlan::Window(window) if is_correlated => ordered_window(window)?,
+        LogicalPlan::Aggregate(aggregate) if is_joined || is_union(&aggregate.input) => ordered_aggregate(aggregate)?,
+        LogicalPlan::Window(window) if is_joined => ordered_window(window)?,
         _ => None,
     };
     explicit.map_or_else(|| plan.map_children(limit_sort).data(), Ok)
+}
+
+/// Sorts a statement's rows again, if the join of a subquery has mixed them since the sort of their input.
+pub(crate) fn restore_order(plan: LogicalPlan) -> Result<LogicalPlan> {
+    if !matches!(plan, LogicalPlan::Projection(_)) || !joins_after_sort(&plan) {
+        return Ok(plan);
+    }
+    let Some(rows) = KeyedRows::of(&plan, BranchRows::None)? else { return Ok(plan) };
+    LogicalPlanBuilder::from(rows.sorted(None).plan)
+        .project(plan.schema().columns().into_iter().map(Expr::Column))?
+        .build()
+}
+
+/// Whether an operator, or one between it and the source of its rows, has a subquery that reads these rows.
+fn joins_after_sort(mut plan: &LogicalPlan) -> bool {
+    let is_join = |part: &Expr| {
+        let is_value = matches!(part, Expr::ScalarSubquery(_));
+        subquery_of(part).map_or(Ok(false), |inner| Ok(!is_value || !outer_columns(&inner.subquery)?.is_empty()))
+    };
+    loop {
+        if plan.expressions().iter().any(|expr| expr.exists(is_join).unwrap_or(true)) {
+            return true;
+        }
+        plan = plan.inputs()[0];
+        let keeps_order =
+            matches!(plan, LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Filter(_));
+        if !keeps_order && SecurityBarrier::of(plan).is_none() {
+            return false;
+        }
+    }
 }
 
 /// The aggregate with the order of its input as the ORDER BY of its calls.

@@ -59,3 +59,17 @@ CREATE TABLE repeats AS SELECT g % 3 AS id FROM generate_series(1, 6) g;
 SELECT array_agg(id) FROM (SELECT DISTINCT id FROM repeats ORDER BY id DESC) x;
 WITH x AS MATERIALIZED (SELECT DISTINCT id FROM repeats ORDER BY id DESC) SELECT * FROM x;
 SELECT DISTINCT id FROM repeats ORDER BY id DESC LIMIT 2147483647;
+
+-- A subquery becomes a join, which must not mix the rows that it is computed for.
+CREATE TABLE letters AS SELECT g AS id, chr(96 + g) AS name FROM generate_series(1, 9) g;
+SELECT array_agg((SELECT name FROM letters WHERE id = s.id)) FROM (SELECT id FROM letters ORDER BY id DESC) s;
+SELECT string_agg(name, '') FROM (SELECT * FROM letters ORDER BY id DESC) s WHERE EXISTS (SELECT FROM letters WHERE id = s.id + 1);
+SELECT ARRAY(SELECT (SELECT name FROM letters WHERE id = g) FROM unnest(ARRAY[3, 1, 5, 2, 9, 7]) g);
+SELECT json_agg((SELECT name FROM letters WHERE id = g)) FROM (VALUES (3), (1), (5), (2), (9), (7)) v (g);
+SELECT array_agg(n || (SELECT name FROM letters WHERE id = g)) FROM unnest(ARRAY[3, 1, 5, 2, 20, 7]) WITH ORDINALITY u (g, n);
+SELECT ARRAY(SELECT (SELECT name FROM letters WHERE id = h) FROM (SELECT 10 - g AS h FROM generate_series(1, 9) g WHERE g <> 4) s);
+SELECT ARRAY(SELECT (SELECT name FROM letters WHERE id = g) FROM generate_series(t.id + 5, 1, -1) g) FROM t ORDER BY id;
+SELECT ARRAY(SELECT (SELECT name FROM letters WHERE id = g) FROM generate_series(9, 1, -1) g LIMIT 3);
+SELECT g, (SELECT name FROM letters WHERE id = g) FROM generate_series(9, 1, -1) g;
+SELECT id, (SELECT name FROM letters WHERE id = s.id) FROM (SELECT id FROM letters ORDER BY id DESC LIMIT 7) s;
+SELECT id, lag((SELECT name FROM letters WHERE id = s.id)) OVER () FROM (SELECT id FROM letters ORDER BY id DESC) s ORDER BY id;
