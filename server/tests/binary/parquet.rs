@@ -114,6 +114,7 @@ async fn a_url_needs_its_role_and_a_prefix() {
     for (rest, sqlstate) in [("*/n", "42501"), ("*.csv", "58P01"), ("missing", "58P01")] {
         assert_eq!(sql.fail(&format!("COPY t FROM '{url}/{rest}'")).await.0, sqlstate, "{rest}");
     }
+    assert_eq!(sql.fail(&format!("COPY t TO '{url}/t.csv.gz'")).await.0, "0A000");
     for (direction, role) in [("TO", "pg_write_server_files"), ("FROM", "pg_read_server_files")] {
         let copy = format!("SET ROLE app; COPY t {direction} '{url}/t'; RESET ROLE");
         assert!(sql.fail(&copy).await.1.contains(role));

@@ -37,6 +37,10 @@ impl WriteExecutor<'_> {
     pub(crate) async fn copy_to(&mut self, copy: &CopyTo, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
         let Some(url) = &copy.file.url else { return self.start_copy_out(copy, cancel).await };
         self.session.current_catalog().check_file_role(WRITE_SERVER_FILES)?;
+        if [".gz", ".zst"].iter().any(|suffix| url.ends_with(suffix)) {
+            let error = SqlError::unsupported("COPY cannot write a file that is compressed as a whole");
+            return Err(error.with_hint("Write Parquet, which compresses its pages, or choose another name."));
+        }
         let file = cancellable(cancel, Box::pin(self.session.gateway.backups.locations.write_file(url))).await?;
         let outcome = Box::pin(self.start_copy_out(copy, cancel)).await?;
         cancellable(cancel, Box::pin(self.write_rows(outcome, file))).await
