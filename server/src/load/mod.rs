@@ -3,6 +3,7 @@
 //! Modules in order; each uses only those before it.
 
 mod arguments;
+mod violations;
 mod target;
 
 use std::path::PathBuf;
@@ -47,7 +48,7 @@ async fn load(args: &LoadArgs) -> Result<(), Failure> {
         let inputs = paths.iter().map(open).collect::<Result<_, _>>().map_err(failed)?;
         match &client {
             Some(client) => load_table(client, &table, inputs, args.again, &options).await?,
-            None => drop(plan(&table, inputs, None, &options).await?),
+            None => drop(plan(&table, inputs, Vec::new(), None, &options).await?),
         }
     }
     Ok(())
@@ -76,10 +77,10 @@ async fn load_table(
     let mut seen = target.loaded_hashes.clone();
     let (due, loaded): (Vec<_>, Vec<_>) =
         inputs.into_iter().partition(|input| seen.insert(input.hash.clone()) || repeats);
-    for input in loaded {
+    for input in &loaded {
         comment(&format!("{}: skipped, since {table} has a file with the same contents (--again)", input.name))?;
     }
-    let plan = plan(table, due, target.columns.clone(), options).await?;
+    let plan = plan(table, due, loaded, target.columns.clone(), options).await?;
     let mut create = target.columns.is_none().then(|| plan.create_table(table));
     for copy in &plan.copies {
         let (input, create) = (&copy.file.input, create.take().unwrap_or_default());
@@ -94,19 +95,23 @@ async fn load_table(
 async fn plan(
     table: &str,
     inputs: Vec<InputFile>,
+    loaded: Vec<InputFile>,
     existing: Option<Vec<TargetColumn>>,
     options: &LoadOptions,
 ) -> Result<TablePlan, Failure> {
     let mut files = Vec::new();
     for input in inputs {
-        let gauge = gauge(&input);
-        let read = async { LoadFile::read(input, options, Arc::new(|_| Ok(()))) };
-        let file = with_progress("reading", gauge, read).await.map_err(failed)?;
+        let file = read(input, options).await.map_err(failed)?;
         comment(&format!("{}: {}, {} rows", file.input.name, file.description(), file.row_count))?;
         files.push(file);
     }
+    // A load that resumes must read its files as an uninterrupted one does.
+    let (is_ambiguous, mut earlier) = (files.iter().any(LoadFile::is_ambiguous), Vec::new());
+    for input in loaded.into_iter().filter(|_| is_ambiguous) {
+        earlier.extend(read(input, options).await.ok());
+    }
     let is_new = existing.is_none();
-    let plan = TablePlan::try_new(files, existing, options).map_err(failed)?;
+    let plan = TablePlan::try_new(files, &earlier, existing, options).map_err(failed)?;
     plan.notes.iter().try_for_each(|note| comment(note))?;
     if is_new {
         print_line(&plan.create_table(table))?;
@@ -114,6 +119,10 @@ async fn plan(
         comment(&format!("{table} exists, and keeps its types and its time column"))?;
     }
     Ok(plan)
+}
+
+async fn read(input: InputFile, options: &LoadOptions) -> Result<LoadFile, SqlError> {
+    with_progress("reading", gauge(&input), async { LoadFile::read(input, options, Arc::new(|_| Ok(()))) }).await
 }
 
 fn gauge(input: &InputFile) -> (Arc<AtomicU64>, u64) {

@@ -5,20 +5,17 @@ use std::collections::{HashMap, HashSet};
 use bytes::Bytes;
 use futures::SinkExt;
 use meridian_planner::SqlError;
-use meridian_planner_files::load::{FileCopy, LoadOptions, TargetColumn};
-use meridian_proto::SqlType;
+use meridian_planner_files::load::{FileCopy, LoadOptions, TARGET_COLUMNS, TargetColumn};
 use tokio::runtime::Handle;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use super::violations::{self, is_of_row};
 use crate::failure::Failure;
 use crate::import::connection::{Tried, literal, reason};
 
 /// Names the table of the hashes. Each role has its own, since one could make another's load skip a file.
 const LEDGER: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
-const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), format_type(atttypid, NULL), attnotnull
-    FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
-
 const ENUM_LABELS: &str = "SELECT attname::text, array_agg(enumlabel::text)
     FROM pg_attribute JOIN pg_enum ON enumtypid = atttypid WHERE attrelid = to_regclass($1::text) GROUP BY 1";
 
@@ -35,12 +32,8 @@ pub(super) struct TargetTable<'a> {
 
 impl<'a> TargetTable<'a> {
     pub(super) async fn open(client: &'a Client, name: &'a str) -> Result<Self, Failure> {
-        let rows = client.query(COLUMNS, &[&name]).await.tried(&format!("look up the table {name}"))?;
-        let columns = rows.iter().map(|row| TargetColumn {
-            name: row.get(0),
-            sql_type: SqlType::parse(row.get(1)).or_else(|| SqlType::parse(row.get(2))).unwrap_or(SqlType::Text),
-            is_not_null: row.get(3),
-        });
+        let rows = client.query(TARGET_COLUMNS, &[&name]).await.tried(&format!("look up the table {name}"))?;
+        let columns = rows.iter().map(|row| TargetColumn::of_catalog(std::array::from_fn(|at| row.get(at))));
         let columns = (!rows.is_empty()).then(|| columns.collect());
         let enums = client.query(ENUM_LABELS, &[&name]).await.tried(&format!("look up the enums of {name}"))?;
         let enum_labels = enums.iter().map(|row| (row.get(0), row.get(1))).collect();
@@ -65,18 +58,32 @@ impl<'a> TargetTable<'a> {
                 format!("INSERT INTO {ledger} VALUES ({table}::regclass::oid::bigint, '{hash}', {file}, now())");
             self.client.batch_execute(&insert).await.tried(&format!("note {} as loaded", input.name))?;
         }
-        let row_count = self.send(copy, options).await?.map_err(|error| {
-            let is_of_value =
-                error.code().is_some_and(|of| of.code().starts_with("22") || *of == SqlState::NOT_NULL_VIOLATION);
-            let located =
-                is_of_value.then(|| copy.check_with_enums(&self.enum_labels, options).err()).flatten().map(describe);
-            let detail = error.as_db_error().and_then(|error| error.detail()).unwrap_or_default();
-            Failure::failed(
-                located.unwrap_or_else(|| format!("could not load {}: {} {detail}", input.name, reason(&error))),
-            )
-        })?;
+        let row_count = match self.send(copy, options).await? {
+            Ok(row_count) => row_count,
+            Err(error) => return Err(Failure::failed(self.explain(&error, copy, options).await)),
+        };
         self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {}", input.name))?;
         Ok(row_count)
+    }
+
+    /// The message for a COPY that the server has rejected, with the place in the file where one can be found.
+    async fn explain(&self, error: &tokio_postgres::Error, copy: &FileCopy, options: &LoadOptions) -> String {
+        if let Some(failure) = error.as_db_error().filter(|failure| is_of_row(failure)) {
+            if let Err(bad_value) = copy.check_with_enums(&self.enum_labels, options) {
+                return describe(bad_value);
+            }
+            if let Ok(Some(row)) = violations::find(self.client, self.name, copy, options, failure).await {
+                let columns = match row.columns.as_slice() {
+                    [] => String::new(),
+                    [column] => format!(", column {column}"),
+                    columns => format!(", columns {}", columns.join(", ")),
+                };
+                let detail = row.error.detail().map(|detail| format!(". {detail}")).unwrap_or_default();
+                return format!("{}{columns}: {}{detail}", copy.file.place(row.line), row.error.message());
+            }
+        }
+        let detail = error.as_db_error().and_then(|error| error.detail()).unwrap_or_default();
+        format!("could not load {}: {} {detail}", copy.file.input.name, reason(error))
     }
 
     /// The outer error is the file's, and the inner one the server's.

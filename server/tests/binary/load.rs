@@ -89,6 +89,66 @@ async fn no_value_changes_without_a_word() {
 }
 
 #[tokio::test]
+async fn times_and_numbers_mean_what_their_writers_meant() {
+    let site = LoadSite::start().await;
+    let cases = [
+        ("time\tn\n2024-01-01 10:00:00 UTC+2\t1\n", "", "2024-01-01 08:00:00+00|1"),
+        ("time\tn\n2024-01-01 10:00:00 GMT-01:00\t1\n", "", "2024-01-01 11:00:00+00|1"),
+        ("time\tn\n2024-01-01 10:00:00 +0100 CET\t1\n", "", "2024-01-01 09:00:00+00|1"),
+        ("time\tn\nMon Jan 01 2024 10:00:00 GMT+0100 (Central European Time)\t1\n", "", "2024-01-01 09:00:00+00|1"),
+        ("time\tn\n2024-01-01 10:00:00,125\t1\n", "", "2024-01-01 10:00:00.125+00|1"),
+        ("time\tn\n31.01.2024 10.30\t1\n", "", "2024-01-31 10:30:00+00|1"),
+        ("time\tn\n2024-01-31 08:00-05:00\t1\n", "", "2024-01-31 13:00:00+00|1"),
+        ("time\tn\n2024-01-31 08:00-09:00\t1\n", "", "2024-01-31 08:00-09:00|1"),
+        ("time\tn\n31.01.2024 00:15 - 00:30\t1\n", "", "31.01.2024 00:15 - 00:30|1"),
+        ("day\tn\n24-Jan-05\t1\n", " --datestyle ymd", "2024-01-05|1"),
+        (r#"{"time": "1704448800", "zip": "1704448800"}"#, "", "2024-01-05 10:00:00+00|1704448800"),
+        (r#"{"n": "1,234"}"#, " --type n=float8 --decimal comma", "1.234"),
+        ("a,b\n99999999999999.99,0.30000000000000004\n", "", "99999999999999.99|0.30000000000000004"),
+        ("Berlin, Tempelhof\nDaily, in C\nday;n\n2024-01-01;1,5\n2024-01-01;1,5\n", "", "2024-01-01|1.5"),
+        ("2024-01-01,a (b; c),1\n2024-01-01,a (b; c),1\n", "", "2024-01-01|a (b; c)|1"),
+    ];
+    for (index, (contents, flags, row)) in cases.into_iter().enumerate() {
+        site.write(&format!("f{index}"), contents);
+        site.load(&format!("f{index}{flags}"));
+        assert_eq!(site.sql.one(&format!("SELECT DISTINCT * FROM f{index}")).await, row, "{contents}");
+    }
+    site.write("wide.csv", "host,note\nweb,ok\ndb,ok\napp,full, retry, fail, stop, again, and more\n");
+    site.assert_fails("wide.csv", "line 4: ");
+    site.write("mixed.csv", ["\u{feff}a\nb\n".as_bytes(), b"\xff\n"].concat());
+    site.assert_fails("mixed.csv", "line 3 is not valid UTF-8");
+    site.write("part1.csv", "day,n\n2024-01-01,1\n");
+    site.write("part2.csv", "2024-01-02,2\n");
+    site.load("part1.csv part2.csv --table parts");
+    assert_eq!(site.sql.rows("SELECT * FROM parts ORDER BY 1").await, ["2024-01-01|1", "2024-01-02|2"]);
+}
+
+#[tokio::test]
+async fn the_types_of_an_existing_table_change_no_value_without_a_word() {
+    let site = LoadSite::start().await;
+    site.sql.run("CREATE DOMAIN day AS date; CREATE DOMAIN workday AS day; CREATE DOMAIN price AS numeric(6, 2)").await;
+    let columns = "d workday, p price, r real, t timestamptz(0), c time, g real GENERATED ALWAYS AS (r * 2) STORED";
+    site.sql.run(&format!("CREATE TABLE t ({columns})")).await;
+    site.write("a.csv", "d;p;r;t;g\n01/02/2024;1.234;1;2024-01-01 10:00:00.7;9\n");
+    let said = site.load("a.csv --table t --datestyle dmy --decimal comma").stdout;
+    for note in ["r: the type real rounds", "t: the column's type rounds", "g: left out"] {
+        assert!(said.contains(note), "{note}: {said}");
+    }
+    assert_eq!(site.sql.one("SELECT d, p, g FROM t").await, "2024-02-01|1234.00|2");
+    for (column, value) in [("p", "1.2345"), ("c", "10:00:00+02"), ("t", "2024-01-31 00:15 - 00:30")] {
+        site.write("b.csv", format!("{column},r\n{value},1\n"));
+        site.assert_fails("b.csv --table t", &format!("b.csv, line 2, column {column}: "));
+    }
+
+    // The file that is skipped still shows the decimal mark.
+    site.write("first.tsv", "v\tw\n1,5\t1\n");
+    site.write("second.tsv", "v\tw\n1.250\t2\n");
+    site.load("first.tsv --table resumed");
+    site.load("first.tsv second.tsv --table resumed");
+    assert_eq!(site.sql.rows("SELECT v FROM resumed ORDER BY w").await, ["1.5", "1250"]);
+}
+
+#[tokio::test]
 async fn an_ambiguous_file_stops_and_names_the_flag_that_decides() {
     let site = LoadSite::start().await;
     let cases = [
@@ -101,10 +161,11 @@ async fn an_ambiguous_file_stops_and_names_the_flag_that_decides() {
         ("a,n\n\"x,1\n", "--no-quotes", "\"x|1"),
         ("// exported today\n{\"n\": 1}\n", "--skip 1", "1"),
         ("level\n1,5\n1,5\n", "--delimiter ;", "1.5"),
+        ("rooms,level\n\"1,2\",21.500\n", "--type rooms=text --decimal point", "1,2|21.5"),
     ];
     for (index, (contents, flag, row)) in cases.into_iter().enumerate() {
         site.write(&format!("f{index}"), contents);
-        site.assert_fails(&format!("f{index}"), flag.split(' ').next().unwrap());
+        site.assert_fails(&format!("f{index}"), flag.rsplit(' ').find(|word| word.starts_with("--")).unwrap());
         site.load(&format!("f{index} {flag}"));
         assert_eq!(site.sql.one(&format!("SELECT DISTINCT * FROM f{index}")).await, row, "{contents}");
     }
@@ -131,6 +192,24 @@ async fn a_bad_file_loads_nothing_and_the_same_command_resumes() {
     site.write("stray.csv", "n\n1\n2\nabout 3\n4\n");
     site.assert_fails("stray.csv", "stray.csv, line 4, column n: \"about 3\" is not a number");
     assert_eq!(site.sql.one("SELECT to_regclass('stray')").await, "-");
+}
+
+#[tokio::test]
+async fn a_row_that_violates_a_constraint_is_reported_with_its_line() {
+    let site = LoadSite::start().await;
+    site.sql.run("CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n > 0), parent int REFERENCES t, note text)").await;
+    site.write("check.csv", "Title\nid,n,note\n1,1,\"two\nlines\"\n\n2,0,x\n3,-1,x\n");
+    site.assert_fails("check.csv --table t", "check.csv, line 6, column n: new row for relation \"t\" violates");
+    // The first key lies in an earlier batch than its duplicate.
+    let rows: String = (1..=300).map(|id| format!("{id},{}\n", "x".repeat(4000))).collect();
+    site.write("key.csv", format!("id,note\n{rows}7,x\n"));
+    site.assert_fails("key.csv --table t", "key.csv, line 302, column id: duplicate key");
+    site.write("parent.csv", "id,parent\n1,1\n2,9\n");
+    site.assert_fails("parent.csv --table t", "parent.csv, line 3, column parent: ");
+    // The row of line 2 is right, though it fails without the later ones.
+    site.write("later.csv", "id,parent\n1,3\n2,9\n3,1\n");
+    site.assert_fails("later.csv --table t", "could not load later.csv: ");
+    assert_eq!(site.sql.one("SELECT count(*) FROM t").await, "0");
 }
 
 #[tokio::test]

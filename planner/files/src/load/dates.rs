@@ -1,5 +1,6 @@
 //! Dates as people write them. PostgreSQL's parser also takes `1.2.3` and `now`, so a value must first look like one.
 
+use std::borrow::Cow;
 use std::io::Write;
 
 use arrow::temporal_conversions::timestamp_us_to_datetime;
@@ -44,6 +45,74 @@ impl<'a> DateShape<'a> {
             _ => None,
         }
     }
+}
+
+/// Rewrites the spellings of times that PostgreSQL's parser refuses, or reads otherwise than their writers mean.
+pub(super) fn respelled(value: &[u8], order: Option<DateOrder>) -> Cow<'_, [u8]> {
+    let mut value = Cow::Borrowed(value);
+    let length = value.len();
+    if value.iter().any(|byte| *byte == b',' || byte.is_ascii_alphabetic() && !b"TZ".contains(byte)) {
+        respell_words(value.to_mut(), order);
+    } else if let Some(space) =
+        [6, 9].into_iter().filter_map(|tail| length.checked_sub(tail)).find(|at| value[*at] == b' ')
+        && value[space + 1..].chunks(3).all(|part| matches!(part, [b'0'..=b'9', _, b'.'] | [b'0'..=b'9', _]))
+    {
+        // `31.01.2024 10.30`
+        value.to_mut()[space..].iter_mut().filter(|byte| **byte == b'.').for_each(|byte| *byte = b':');
+    }
+    value
+}
+
+fn respell_words(value: &mut Vec<u8>, order: Option<DateOrder>) {
+    // `24-Jan-05` begins with the day, unless the user says otherwise.
+    if let [b'0'..=b'9', b'0'..=b'9', b'-' | b'/' | b' ', b'A'..=b'z', _, _, _, b'0'..=b'9', b'0'..=b'9', rest @ ..] =
+        &value[..]
+        && matches!(rest, [] | [b' ', ..])
+        && order == Some(DateOrder::Ymd)
+    {
+        value.swap(0, 7);
+        value.swap(1, 8);
+    }
+    // `10:00:00,123`
+    let is_fraction = |part: &[u8]| matches!(part, [b':', _, _, b':', _, _, b',', b'0'..=b'9']);
+    if let Some(at) = value.windows(8).position(is_fraction) {
+        value[at + 6] = b'.';
+    }
+    // By POSIX's rule `UTC+2` lies west of Greenwich.
+    let is_offset = |part: &[u8]| {
+        [b"UTC", b"GMT"].iter().any(|zone| part[..3].eq_ignore_ascii_case(*zone)) && b"+-".contains(&part[3])
+    };
+    if let Some(at) = value.windows(4).position(is_offset).filter(|at| !value[..*at].ends_with(b"/")) {
+        value.drain(at..at + 3);
+    }
+    // The name after the offset, as in `+0100 CET` and `+0100 (Central European Time)`.
+    let is_named =
+        |part: &[u8]| matches!(part, [b' ', b'+' | b'-', b'0' | b'1', _, _, b'0' | b'5', b' ', b'A'..=b'Z' | b'(']);
+    if let Some(at) = value.windows(8).position(is_named).filter(|at| !value[at + 7..].starts_with(b"BC")) {
+        value.truncate(at + 6);
+    }
+}
+
+/// Whether a value ends like `08:00 - 09:00`, or like `08:00-09:00` with an end soon after the start.
+pub(super) fn is_period(value: &[u8]) -> bool {
+    const MINUTES_MAX: u16 = 120;
+    let minutes = |clock: &[u8]| match clock {
+        [.., a, b, b':', c, d] => Some(parse::<u16>(&[*a, *b])? * 60 + parse::<u16>(&[*c, *d])?),
+        _ => None,
+    };
+    match value {
+        [start @ .., b' ', b'-', b' ', _, _, b':', _, _] => minutes(start).is_some(),
+        [.., b' ', _, _, b':', _, _, b'-', _, _, b':', _, _] => {
+            let (start, end) = (minutes(&value[..value.len() - "-00:00".len()]), minutes(value));
+            start.zip(end).is_some_and(|(start, end)| (start + 1..=start + MINUTES_MAX).contains(&end))
+        }
+        _ => false,
+    }
+}
+
+/// Whether a date with the name of a month has a year of two digits.
+pub(super) fn lacks_century(value: &[u8]) -> bool {
+    split_digits(value).0.len() < 4 && value.split(|byte| !byte.is_ascii_digit()).all(|digits| digits.len() != 4)
 }
 
 /// Appends the date with its year first. Years of two digits lie from 1970 to 2069, as in PostgreSQL.

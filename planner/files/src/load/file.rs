@@ -68,14 +68,29 @@ impl LoadFile {
         }
     }
 
+    /// Whether other files may decide the decimal mark or the order of dates in this one.
+    #[must_use]
+    pub fn is_ambiguous(&self) -> bool {
+        self.columns.iter().any(|column| column.profile.is_ambiguous())
+    }
+
+    pub(super) fn lacks_header(&self) -> bool {
+        self.layout.as_ref().is_some_and(|layout| !layout.has_header)
+    }
+
     pub(super) fn open_parquet(&self) -> Result<Option<ParquetFile>, SqlError> {
         let file = self.input.parquet().map_err(|error| self.input.unreadable(&error))?;
         file.map(|file| ParquetFile::open(file, &self.input.name, self.budget.clone())).transpose()
     }
 
+    /// The file's name with a line, or with a row of Parquet.
+    #[must_use]
+    pub fn place(&self, line: u64) -> String {
+        format!("{}, {} {line}", self.input.name, if self.layout.is_some() { "line" } else { "row" })
+    }
+
     pub(super) fn bad_value(&self, line: u64, column: &str, reason: &str) -> SqlError {
-        let unit = if self.layout.is_some() { "line" } else { "row" };
-        bad_file(format!("{}, {unit} {line}, column {column}: {reason}", self.input.name))
+        bad_file(format!("{}, column {column}: {reason}", self.place(line)))
     }
 
     fn read_text(&mut self, options: &LoadOptions) -> std::io::Result<()> {
@@ -109,7 +124,8 @@ impl LoadFile {
         self.row_count = file.row_count();
         let mut read = Vec::new();
         for (position, own) in file.columns.iter().enumerate() {
-            let (label, name, declared) = (own.name.clone(), own.name.to_lowercase(), Some(own.sql_type.clone()));
+            let name = if own.name.is_empty() { format!("column{}", position + 1) } else { own.name.to_lowercase() };
+            let (label, declared) = (own.name.clone(), Some(own.sql_type.clone()));
             let mut column = FileColumn { position, label, name, declared, ..FileColumn::default() };
             column.profile.add_spelling(ValueSpelling::Nanoseconds, own.has_nanoseconds);
             column.profile.add_spelling(ValueSpelling::Zone, own.sql_type == SqlType::Timestamptz);

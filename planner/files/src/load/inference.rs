@@ -11,7 +11,8 @@ use super::file::{FileColumn, LoadFile, is_instant, may_spell_times};
 use super::numbers::NumberKind;
 use super::options::{EpochUnit, LoadOptions, show_value};
 use super::profile::{DECIMAL_MARKS, ExampleValue, PossibleReadings, ValueClass, ValueSpelling};
-use super::rows::{ColumnConversion, TargetColumn};
+use super::rows::ColumnConversion;
+use super::target::TargetColumn;
 
 /// The readings that the columns of numbers and of dates exclude.
 #[derive(Clone, Copy, Default)]
@@ -30,12 +31,15 @@ pub(super) struct ColumnInference<'a> {
 }
 
 impl ReadingEvidence {
-    pub(super) fn of(files: &[LoadFile]) -> Self {
-        let profiles = files.iter().flat_map(|file| &file.columns).map(|column| &column.profile);
-        profiles.filter(|profile| profile.classes.len() == 1).fold(Self::default(), |sum, profile| Self {
-            marks: sum.marks | profile.marks.excluded,
-            orders: sum.orders | profile.orders.excluded,
-        })
+    pub(super) fn of<'a>(files: impl IntoIterator<Item = &'a LoadFile>) -> Self {
+        let profiles = files.into_iter().flat_map(|file| &file.columns).map(|column| &column.profile);
+        profiles.filter(|profile| profile.classes.len() == 1 && !profile.has(ValueClass::QuotedNumber)).fold(
+            Self::default(),
+            |sum, profile| Self {
+                marks: sum.marks | profile.marks.excluded,
+                orders: sum.orders | profile.orders.excluded,
+            },
+        )
     }
 }
 
@@ -67,11 +71,14 @@ impl ColumnInference<'_> {
         Ok(Some(match class {
             ValueClass::Boolean => SqlType::Bool,
             ValueClass::Number => self.number_type()?,
+            ValueClass::QuotedNumber if self.has_quoted_times() => {
+                Some(self.number_type()?).filter(is_instant).unwrap_or(SqlType::Text)
+            }
             ValueClass::Date if profile.has_spelling(ValueSpelling::Clock) => SqlType::Timestamptz,
             ValueClass::Date => SqlType::Date,
             ValueClass::Time => SqlType::Time,
             ValueClass::Uuid => SqlType::Uuid,
-            ValueClass::Nested | ValueClass::Code | ValueClass::Text => SqlType::Text,
+            ValueClass::QuotedNumber | ValueClass::Nested | ValueClass::Code | ValueClass::Text => SqlType::Text,
         }))
     }
 
@@ -85,12 +92,11 @@ impl ColumnInference<'_> {
         }
         if is_instant(&target.sql_type) && !is_verbatim {
             (order, epoch) = (self.order()?, self.epoch());
-            let number = profile.classes.iter().find(|(class, ..)| *class == ValueClass::Number);
-            match (number, epoch) {
+            match (profile.first_number(), epoch) {
                 (None, _) => {}
                 (_, Some(unit)) => self.note(&format!("numbers are {}", unit.description())),
                 _ if self.has_compact_times() => self.note("the digits of numbers begin with year, month and day"),
-                (Some((.., number)), _) => {
+                (Some(number), _) => {
                     return Err(self.reject(number, "is not a time: --epoch names the unit of numbers"));
                 }
             }
@@ -105,7 +111,7 @@ impl ColumnInference<'_> {
         let (profile, sql_type) = (&self.column.profile, &conversion.target.sql_type);
         let has = |spelling| profile.has_spelling(spelling);
         let is_string = matches!(sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_));
-        let (lacks_zone, has_zone) = match conversion.epoch.filter(|_| profile.has(ValueClass::Number)) {
+        let (lacks_zone, has_zone) = match conversion.epoch.filter(|_| profile.first_number().is_some()) {
             Some(unit) => (unit == EpochUnit::SpreadsheetDays, unit != EpochUnit::SpreadsheetDays),
             None => (self.has_compact_times(), false),
         };
@@ -122,9 +128,11 @@ impl ColumnInference<'_> {
                 "times are rounded to microseconds",
             ),
             (has(ValueSpelling::ShortYear) && is_time, "years of two digits lie from 1970 to 2069"),
+            (has(ValueSpelling::Period) && is_time, "in times like 08:00-09:00, the second part is read as the zone"),
             (has(ValueSpelling::AccountantMinus) && is_number, "numbers like (5) and 5- are negative"),
             (has(ValueSpelling::Trimmed) && is_string, "spaces around values without quotes are removed"),
         ];
+        self.note_rounding(&conversion.target);
         notes.into_iter().filter(|(applies, _)| *applies).for_each(|(_, note)| self.note(note));
         for marker in profile.markers.iter().filter(|_| !conversion.is_verbatim) {
             let is_kept =
@@ -132,6 +140,39 @@ impl ColumnInference<'_> {
             let effect = if is_kept { "stays text (--null)" } else { "means NULL" };
             self.note(&format!("{} {effect}", show_value(marker)));
         }
+    }
+
+    /// Tells where the type of a column keeps fewer digits than the values may have.
+    fn note_rounding(&mut self, target: &TargetColumn) {
+        let FileColumn { declared, profile, .. } = self.column;
+        let exact = (1 << NumberKind::WideInteger as u8) | (1 << NumberKind::Numeric as u8);
+        let note = match (target.sql_type.innermost(), declared.as_ref().map(SqlType::innermost)) {
+            (SqlType::Timestamptz | SqlType::Timestamp | SqlType::Time | SqlType::Interval, _)
+                if target.has_modifier =>
+            {
+                "the column's type rounds the fractions of seconds".to_owned()
+            }
+            (wanted, Some(own)) if wanted == own || *own == SqlType::Int2 => return,
+            (SqlType::Float4, _) => "the type real rounds to about 7 digits".to_owned(),
+            (SqlType::Float8, own)
+                if matches!(own, Some(SqlType::Int8 | SqlType::Numeric(_)))
+                    || profile.number_kinds.iter().any(|kinds| kinds & exact != 0) =>
+            {
+                "the type double precision rounds to about 16 digits".to_owned()
+            }
+            (SqlType::Numeric(Some((_, scale))), Some(SqlType::Numeric(Some((_, own))))) if own <= scale => return,
+            (SqlType::Numeric(Some((_, scale))), Some(own)) if !own.arrow().is_integer() => {
+                format!("the column's type rounds to {scale} decimals")
+            }
+            _ => return,
+        };
+        self.note(&note);
+    }
+
+    /// Whether strings of digits are the times of a column.
+    fn has_quoted_times(&self) -> bool {
+        self.column.is_time_column(self.options)
+            || is_time_label(&self.column.label) && (self.likely_epoch().is_some() || self.has_compact_times())
     }
 
     /// `--epoch` is about the column of `--time`, or about a spreadsheet's days. Others keep the unit that they show.
@@ -161,7 +202,7 @@ impl ColumnInference<'_> {
             _ => return Ok(()),
         };
         if count > 1 && profile.value_count() - count <= count.div_ceil(100) {
-            let flags = format!("correct it, or use --null, --skip-footer or --type {name}=text");
+            let flags = format!("correct it, or use --null, --skip, --skip-footer or --type {name}=text");
             return Err(self.reject(stray, &format!("is not {kind}, unlike the other values: {flags}")));
         }
         self.note(&format!("text, since {} in line {} is not {kind} (--null, --type)", stray.value, stray.line));
@@ -207,13 +248,24 @@ impl ColumnInference<'_> {
     /// A position in [`DECIMAL_MARKS`].
     fn mark(&mut self) -> Result<usize, SqlError> {
         let readings = &self.column.profile.marks;
-        let Some(delimiter) = self.delimiter() else { return Ok(0) };
+        let delimiter = self.delimiter();
+        if delimiter.is_none() && !self.column.profile.has(ValueClass::QuotedNumber) {
+            return Ok(0);
+        }
         if let Some(given) = self.options.decimal_mark {
             return Ok(usize::from(given == b','));
         }
         // Only files with semicolons are likely to have points between thousands.
-        let has_point = delimiter != b';' && readings.first.as_ref().is_some_and(|first| first.value.contains('.'));
-        let evidence = [self.evidence[0].marks, self.evidence[1].marks, u8::from(has_point) << 1];
+        let has_point =
+            delimiter != Some(b';') && readings.first.as_ref().is_some_and(|first| first.value.contains('.'));
+        let [of_file, of_all] = self.evidence.map(|evidence| evidence.marks);
+        let evidence = match delimiter {
+            // The numbers of JSON say nothing about its strings.
+            None => [0, 0, u8::from(has_point) << 1],
+            // Between commas, a column of values like "1,2" is as likely to hold lists.
+            Some(b',') if has_point && [of_file, of_all].into_iter().find(|marks| *marks != 0) == Some(1) => [0; 3],
+            Some(_) => [of_file, of_all, u8::from(has_point) << 1],
+        };
         let mark = self.decide(
             readings,
             DECIMAL_MARKS.len(),

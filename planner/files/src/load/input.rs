@@ -33,6 +33,7 @@ struct Transcoder {
     input: TextReader,
     decoder: Decoder,
     is_finished: bool,
+    line: usize,
 }
 
 struct RawReader {
@@ -93,7 +94,7 @@ impl InputFile {
 
     pub(super) fn text(&self, encoding: &'static Encoding) -> io::Result<TextReader> {
         let decoder = encoding.new_decoder_with_bom_removal();
-        Ok(buffered(Transcoder { input: self.decompressed()?, decoder, is_finished: false }))
+        Ok(buffered(Transcoder { input: self.decompressed()?, decoder, is_finished: false, line: 1 }))
     }
 
     pub(super) fn find_encoding(&self, options: &LoadOptions) -> io::Result<&'static Encoding> {
@@ -145,8 +146,10 @@ impl Read for Transcoder {
             self.is_finished = block.is_empty();
             let (result, read, written) = self.decoder.decode_to_utf8_without_replacement(block, out, self.is_finished);
             self.input.consume(read);
+            self.line += memchr::memchr_iter(b'\n', &out[..written]).count();
             if let DecoderResult::Malformed(..) = result {
-                let message = format!("it is not valid {}: check --encoding", self.decoder.encoding().name());
+                let (line, encoding) = (self.line, self.decoder.encoding().name());
+                let message = format!("line {line} is not valid {encoding}: check --encoding");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
             if written > 0 {
@@ -164,7 +167,7 @@ fn check_western(contents: TextReader) -> io::Result<()> {
         for byte in block {
             line += u64::from(*byte == b'\n');
             run = if byte.is_ascii() { 0 } else { (run + 1).min(4) };
-            let is_utf8 = matches!((previous, *byte), (0xc2 | 0xc3, 0x80..=0xbf) | (0xe2, 0x80));
+            let is_utf8 = matches!((previous, *byte), (0xc2..=0xc5, 0x80..=0xbf) | (0xe2, 0x80));
             if run == 4 || is_utf8 || matches!(byte, 0x81 | 0x8d | 0x8f | 0x90 | 0x9d) {
                 suspect.get_or_insert(line);
             }

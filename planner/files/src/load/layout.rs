@@ -15,6 +15,8 @@ use super::record::{TextRecord, malformed};
 
 /// In rising order of preference: commas also occur within numbers and sentences.
 const DELIMITERS: [u8; 4] = *b",|;\t";
+/// Lines of a title whose commas may outnumber the rows of the true delimiter.
+const TITLE_LINES_MAX: usize = 20;
 const SAMPLE_ROWS_MAX: usize = 1000;
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
 
@@ -128,9 +130,8 @@ fn pick_delimiter(
         return sample_with(given);
     }
     let samples = DELIMITERS.into_iter().map(sample_with).collect::<io::Result<Vec<_>>>()?;
-    let best =
-        samples.into_iter().max_by_key(|(_, (rows, _))| Some(usual_width(rows)).filter(|of| of.1 > 1).map(|of| of.0));
-    let (delimiter, (rows, error)) = best.unwrap_or_default();
+    let best = best_sample(&samples);
+    let (delimiter, (rows, error)) = samples.into_iter().nth(best).unwrap_or_default();
     if usual_width(&rows).1 <= 1 {
         // Spaces also stand within sentences, times and numbers, so they count only between several numbers.
         let (space, spaced) = sample_with(b' ')?;
@@ -142,6 +143,28 @@ fn pick_delimiter(
         }
     }
     Ok((delimiter, (rows, error)))
+}
+
+/// The position of the sample that has most rows of one width. Where another comes close, and has mostly numbers and
+/// dates, that one wins: a title can tip the count, and so can a delimiter within each row's text.
+fn best_sample(samples: &[(u8, RowSample)]) -> usize {
+    let scores: Vec<_> = samples.iter().map(|(_, (rows, _))| score(rows)).collect();
+    let most = (0..scores.len()).max_by_key(|index| scores[*index].0).unwrap_or(0);
+    let is_rival = |index: &usize| {
+        let (row_count, typed_share) = scores[*index];
+        let title_lines = if *index > most { TITLE_LINES_MAX } else { 0 };
+        row_count > 1 && row_count + title_lines >= scores[most].0 && typed_share > scores[most].1.max(0.5)
+    };
+    (0..scores.len()).rfind(is_rival).unwrap_or(most)
+}
+
+/// The number of rows with the usual width, and the share of numbers and dates in the last of them.
+fn score(rows: &[TextRecord]) -> (usize, f64) {
+    let (row_count, width) = usual_width(rows);
+    let Some(last) = rows.iter().rfind(|row| row.cells.len() == width).filter(|_| width > 1) else { return (0, 0.0) };
+    // Any text may follow the comma after a date.
+    let is_whole = |value: &[u8]| DateShape::of(value).is_none() || !value.iter().any(|of| DELIMITERS.contains(of));
+    (row_count, last.values().filter(|value| is_typed(value) && is_whole(value)).count() as f64 / width as f64)
 }
 
 /// A title may have any quotes, so the sample goes on after an error.
@@ -201,6 +224,11 @@ fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'
         index = rows[..index].iter().position(|row| row.cells.len() == width).unwrap_or(index);
     }
     let top = &rows[index];
+    let is_row = |row: &&TextRecord| row.used_width() > 1 && !row.bytes.starts_with(b"#");
+    if typed.is_empty() && rows[..index].iter().filter(is_row).count() > rows.len() - index - 1 {
+        let flags = format!("use --skip {} if they are a title, or --skip 0", top.line - 1);
+        return Err(malformed(top.line, &format!("this row does not fit those above: {flags}")));
+    }
     let has_date = top.values().filter(|value| DateShape::of(value).is_some()).count() == 1;
     let has_header = match options.has_header {
         Some(given) => given,

@@ -48,10 +48,25 @@ pub(super) fn write_number(value: &[u8], mark: u8, out: &mut Vec<u8>) -> Option<
     Some(if digit_count <= FLOAT_DIGITS_MAX && is_in_range { NumberKind::Float } else { NumberKind::Numeric })
 }
 
+/// Whether a number in SQL's spelling has the same digits after it was a float8.
+pub(super) fn is_kept_by_float(number: &[u8]) -> bool {
+    let Some(float) = parse::<f64>(number).filter(|float| float.is_normal()) else { return true };
+    let digits = |text: &[u8]| {
+        let mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+        let all: String = mantissa.filter(|byte| byte.is_ascii_digit()).map(|byte| char::from(*byte)).collect();
+        all.trim_matches('0').to_owned()
+    };
+    let written = digits(number);
+    let decimals = written.len().saturating_sub(1);
+    // Programs print the shortest digits that tell a float apart, or a fixed number of them.
+    written == digits(format!("{float:e}").as_bytes()) || written == digits(format!("{float:.decimals$e}").as_bytes())
+}
+
 /// Whether digits are rather a code, such as `007` or a telephone number.
 pub(super) fn is_code(value: &[u8]) -> bool {
     match value {
         [b'0', b'0'..=b'9', ..] => true,
+        [b'-', b'0', b'0', b'0'..=b'9', ..] => split_digits(&value[1..]).1.is_empty(),
         [b'+', rest @ ..] => rest.len() >= 7 && rest.iter().all(|byte| byte.is_ascii_digit() || *byte == b' '),
         _ => false,
     }

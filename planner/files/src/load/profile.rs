@@ -9,19 +9,28 @@ use meridian_pgtypes::ColumnBuilder;
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_proto::SqlType;
 
-use super::dates::{DATE_ORDERS, DateShape, has_clock, has_zone, is_compact, is_time_of_day, write_reordered};
-use super::numbers::{NumberKind, is_address, is_code, parse, split_digits, write_number};
+use super::dates::{
+    DATE_ORDERS, DateShape, has_clock, has_zone, is_compact, is_period, is_time_of_day, lacks_century, respelled,
+    write_reordered,
+};
+use super::numbers::{NumberKind, is_address, is_code, is_kept_by_float, parse, split_digits, write_number};
 use super::options::{LoadOptions, is_missing, show_value};
 use super::record::CellKind;
 
 pub(super) const DECIMAL_MARKS: [u8; 2] = *b".,";
+/// JavaScript writes the longest dates, with the whole name of their zone.
+const DATE_BYTES_MAX: usize = 96;
 /// Parsed values that a column holds before they are dropped.
 const HELD_VALUES_MAX: usize = 4096;
+/// Long numbers of a column that are tried as floats, which is slow. Most decimals of that length fail.
+const LONG_FLOATS_MAX: usize = 2000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueClass {
     Boolean,
     Number,
+    /// A string of JSON or Parquet that spells a number.
+    QuotedNumber,
     Date,
     Time,
     Uuid,
@@ -43,6 +52,8 @@ pub(super) enum ValueSpelling {
     /// `(5)` or `5-`.
     AccountantMinus,
     Trimmed,
+    /// `08:00-09:00`, whose end can be read as a zone.
+    Period,
 }
 
 #[derive(Clone)]
@@ -76,7 +87,9 @@ pub(super) struct ColumnProfile {
     pub number_range: Option<(i64, i64)>,
     pub time_range_us: Option<(i64, i64)>,
     /// A bit for each [`ValueSpelling`].
-    spellings: u8,
+    spellings: u16,
+    /// Number of the values with more digits than every float8 keeps, up to [`LONG_FLOATS_MAX`].
+    long_float_count: usize,
     times: Option<ColumnBuilder>,
     clocks: Option<ColumnBuilder>,
     scratch: Vec<u8>,
@@ -121,12 +134,26 @@ impl ColumnProfile {
         self.classes.iter().any(|(known, ..)| *known == class)
     }
 
+    /// The first number, whether or not it is a string.
+    pub(super) fn first_number(&self) -> Option<&ExampleValue> {
+        let is_number = |class: ValueClass| matches!(class, ValueClass::Number | ValueClass::QuotedNumber);
+        self.classes.iter().find(|(class, ..)| is_number(*class)).map(|(.., first)| first)
+    }
+
+    /// Whether the column's own values leave more than one decimal mark or order of dates.
+    pub(super) fn is_ambiguous(&self) -> bool {
+        let is_open = |readings: &PossibleReadings, count: usize| {
+            readings.first.is_some() && count - readings.excluded.count_ones() as usize > 1
+        };
+        is_open(&self.marks, DECIMAL_MARKS.len()) || is_open(&self.orders, DATE_ORDERS.len())
+    }
+
     pub(super) fn has_spelling(&self, spelling: ValueSpelling) -> bool {
         self.spellings & (1 << spelling as u8) != 0
     }
 
     pub(super) fn add_spelling(&mut self, spelling: ValueSpelling, occurs: bool) {
-        self.spellings |= u8::from(occurs) << spelling as u8;
+        self.spellings |= u16::from(occurs) << spelling as u8;
     }
 
     fn classify(&mut self, value: &[u8], kind: CellKind, line: u64, options: &LoadOptions) -> ValueClass {
@@ -144,7 +171,12 @@ impl ColumnProfile {
             {
                 ValueClass::Boolean
             }
+            CellKind::String if self.try_number(value, line) => ValueClass::QuotedNumber,
             _ if value.len() < 5 => ValueClass::Text,
+            _ if is_period(value) => {
+                self.add_spelling(ValueSpelling::Period, true);
+                ValueClass::Text
+            }
             _ if self.try_date(value, line, options) => ValueClass::Date,
             _ if is_time_of_day(value) && self.parses_as_time(value, options) => ValueClass::Time,
             _ if is_uuid(value) => ValueClass::Uuid,
@@ -163,7 +195,10 @@ impl ColumnProfile {
             }
             _ => DECIMAL_MARKS.map(|mark| {
                 self.scratch.clear();
-                write_number(value, mark, &mut self.scratch)
+                let kind = write_number(value, mark, &mut self.scratch)?;
+                let is_tried = kind == NumberKind::Float && !is_short && self.long_float_count < LONG_FLOATS_MAX;
+                self.long_float_count += usize::from(is_tried);
+                Some(if is_tried && !is_kept_by_float(&self.scratch) { NumberKind::Numeric } else { kind })
             }),
         };
         if kinds == [None; 2] || (kinds[0].is_none() && is_address(value)) {
@@ -189,10 +224,18 @@ impl ColumnProfile {
     }
 
     fn try_date(&mut self, value: &[u8], line: u64, options: &LoadOptions) -> bool {
+        if value.len() > DATE_BYTES_MAX {
+            return false;
+        }
+        let value = &*respelled(value, options.date_order);
         let Some(shape) = DateShape::of(value) else { return false };
         let times = self.times.get_or_insert_with(|| ColumnBuilder::new(&SqlType::Timestamptz, 0));
         let is_date = match shape {
-            DateShape::Unambiguous => times.push_text(value, &options.format).is_ok(),
+            DateShape::Unambiguous => {
+                let is_date = times.push_text(value, &options.format).is_ok();
+                self.spellings |= u16::from(is_date && lacks_century(value)) << ValueSpelling::ShortYear as u8;
+                is_date
+            }
             DateShape::Numbers(parts, rest) => {
                 let fits = DATE_ORDERS.map(|order| {
                     self.scratch.clear();
@@ -202,7 +245,7 @@ impl ColumnProfile {
                 });
                 if fits.contains(&true) {
                     self.orders.add(fits, value, line);
-                    self.spellings |= u8::from(parts[2].len() == 2) << ValueSpelling::ShortYear as u8;
+                    self.spellings |= u16::from(parts[2].len() == 2) << ValueSpelling::ShortYear as u8;
                 }
                 fits.contains(&true)
             }

@@ -13,21 +13,14 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::time::US_PER_DAY;
 
-use super::dates::{DateShape, has_clock, is_compact, write_compact, write_reordered};
+use super::dates::{DateShape, has_clock, has_zone, is_compact, is_period, respelled, write_compact, write_reordered};
 use super::file::LoadFile;
 use super::input::BLOCK_BYTES;
 use super::numbers::{parse, split_digits, write_number};
 use super::options::{EpochUnit, LoadOptions, is_missing, show_value};
 use super::parquet_records::for_records;
 use super::record::{CellKind, TextRecord};
-
-#[derive(Clone, Debug)]
-pub struct TargetColumn {
-    pub name: String,
-    /// Text for a type that only the server knows.
-    pub sql_type: SqlType,
-    pub is_not_null: bool,
-}
+use super::target::TargetColumn;
 
 /// How the values of one column are read.
 pub(super) struct ColumnConversion {
@@ -66,25 +59,23 @@ impl FileCopy {
         }
         let mut block = Vec::new();
         self.for_rows(options, |record| {
-            for conversion in &self.conversions {
-                let start = block.len();
-                match conversion
-                    .write(record, options, &mut block)
-                    .map_err(|reason| self.locate(record, conversion, &reason))?
-                {
-                    true => escape(&mut block, start),
-                    false => block.extend_from_slice(b"\\N"),
-                }
-                block.push(b'\t');
-            }
-            block.pop();
-            block.push(b'\n');
+            self.write_row(record, options, &mut block)?;
             Ok(block.len() < BLOCK_BYTES || send(std::mem::take(&mut block).into()))
         })?;
         if !block.is_empty() {
             send(block.into());
         }
         Ok(())
+    }
+
+    /// Passes each row in COPY's text format to `visit`, with its line, until that returns false.
+    pub fn write_rows(&self, options: &LoadOptions, mut visit: impl FnMut(u64, &[u8]) -> bool) -> Result<(), SqlError> {
+        let mut row = Vec::new();
+        self.for_rows(options, |record| {
+            row.clear();
+            self.write_row(record, options, &mut row)?;
+            Ok(visit(record.line, &row))
+        })
     }
 
     /// Finds the value that the server has rejected. Its line numbers count the rows that were sent.
@@ -119,6 +110,20 @@ impl FileCopy {
             }
             Ok(true)
         })
+    }
+
+    fn write_row(&self, record: &TextRecord, options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), SqlError> {
+        for conversion in &self.conversions {
+            let start = out.len();
+            match conversion.write(record, options, out).map_err(|reason| self.locate(record, conversion, &reason))? {
+                true => escape(out, start),
+                false => out.extend_from_slice(b"\\N"),
+            }
+            out.push(b'\t');
+        }
+        out.pop();
+        out.push(b'\n');
+        Ok(())
     }
 
     fn write_parquet(&self, mut send: impl FnMut(Bytes) -> bool) -> std::io::Result<()> {
@@ -194,12 +199,15 @@ impl ColumnConversion {
             SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(None) => self.write_scaled(value, None, out)?,
             SqlType::Date => {
                 let start = out.len();
-                self.write_instant(value.trim_ascii(), out)?;
+                self.write_instant(value.trim_ascii(), options, out)?;
                 if !is_midnight(&out[start..], options) {
                     return Err(format!("a date would lose the time of {}", show_value(value)));
                 }
             }
-            SqlType::Timestamp | SqlType::Timestamptz => self.write_instant(value.trim_ascii(), out)?,
+            SqlType::Timestamp | SqlType::Timestamptz => self.write_instant(value.trim_ascii(), options, out)?,
+            SqlType::Time if has_zone(value) => {
+                return Err(format!("type time would lose the zone of {}", show_value(value)));
+            }
             _ => out.extend_from_slice(value),
         }
         Ok(true)
@@ -232,9 +240,12 @@ impl ColumnConversion {
         Ok(())
     }
 
-    fn write_instant(&self, value: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        let mut number = Vec::new();
+    fn write_instant(&self, value: &[u8], options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), String> {
+        let (value, mut number) = (&*respelled(value, options.date_order), Vec::new());
         match (DateShape::of(value), self.epoch) {
+            (Some(_), _) if is_period(value) && value[value.len() - "00:00".len() - 1] == b' ' => {
+                return Err(format!("{} is a period, not a time", show_value(value)));
+            }
             (Some(DateShape::Numbers(parts, rest)), _) => {
                 let unclear = || format!("{} is no date, or needs --datestyle", show_value(value));
                 write_reordered(parts, rest, self.order.ok_or_else(unclear)?, out);

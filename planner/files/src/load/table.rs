@@ -1,6 +1,6 @@
 //! The plan of a load: one table for all files, and the COPY of each.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::slice::from_ref;
 
 use meridian_planner_base::error::SqlError;
@@ -13,7 +13,8 @@ use super::inference::{ColumnInference, ReadingEvidence};
 use super::numbers::NumberKind;
 use super::options::{LoadOptions, bad_file};
 use super::profile::widen;
-use super::rows::{FileCopy, TargetColumn};
+use super::rows::FileCopy;
+use super::target::TargetColumn;
 
 /// The default first. Decades of daily values would otherwise make thousands of tiny chunks.
 const CHUNK_DAYS: [i64; 5] = [7, 30, 365, 3650, 36_500];
@@ -28,22 +29,28 @@ pub struct TablePlan {
 }
 
 impl TablePlan {
-    /// `existing` has the columns of the table, if there is one.
+    /// `existing` has the columns of the table, if there is one. The `loaded` files only help to read the others.
     pub fn try_new(
         mut files: Vec<LoadFile>,
+        loaded: &[LoadFile],
         existing: Option<Vec<TargetColumn>>,
         options: &LoadOptions,
     ) -> Result<Self, SqlError> {
         keep_labels(&mut files);
+        if existing.is_none() {
+            share_header(&mut files);
+        }
         let is_known = |name: &String| files.iter().flat_map(|file| &file.columns).any(|column| column.is_named(name));
         let mut named = options.types.iter().map(|(name, _)| name).chain(&options.time_column);
         if let Some(name) = named.find(|name| existing.is_none() && !is_known(name)) {
             return Err(bad_file(format!("no file has a column \"{name}\"")));
         }
-        let (mut notes, overall, is_new) = (BTreeSet::new(), ReadingEvidence::of(&files), existing.is_none());
+        let (mut notes, overall, is_new) =
+            (BTreeSet::new(), ReadingEvidence::of(files.iter().chain(loaded)), existing.is_none());
         let columns = existing.map_or_else(|| infer_columns(&files, overall, options, &mut notes), Ok)?;
         let mut copies = Vec::new();
-        for file in files {
+        for mut file in files {
+            notes.extend(drop_generated(&mut file, &columns));
             let (evidence, mut conversions) = ([ReadingEvidence::of(from_ref(&file)), overall], Vec::new());
             for column in &file.columns {
                 let target = find_target(&file, column, &columns, is_new)?.clone();
@@ -133,11 +140,17 @@ impl FileCopy {
     /// `table` is quoted already.
     #[must_use]
     pub fn statement(&self, table: &str) -> String {
-        let columns: Vec<_> = self.columns().map(|column| quoted(&column.name)).collect();
         match self.is_sent_as_parquet() {
-            false => format!("COPY {table} ({}) FROM STDIN", columns.join(", ")),
+            false => self.text_statement(table),
             true => format!("COPY {table} FROM STDIN (FORMAT parquet)"),
         }
+    }
+
+    /// The COPY for the data of [`Self::write_rows`].
+    #[must_use]
+    pub fn text_statement(&self, table: &str) -> String {
+        let columns: Vec<_> = self.columns().map(|column| quoted(&column.name)).collect();
+        format!("COPY {table} ({}) FROM STDIN", columns.join(", "))
     }
 
     fn source(&self, name: &str) -> Option<&FileColumn> {
@@ -172,6 +185,27 @@ fn keep_labels(files: &mut [LoadFile]) {
     }
 }
 
+/// A file without a header takes the names of the first one that has them, as the pieces of a split file do.
+fn share_header(files: &mut [LoadFile]) {
+    let Some(named) = files.iter().find(|file| !file.lacks_header()) else { return };
+    let names: HashMap<_, _> = named.columns.iter().map(|column| (column.position, column.name.clone())).collect();
+    for column in files.iter_mut().filter(|file| file.lacks_header()).flat_map(|file| &mut file.columns) {
+        if let Some(name) = names.get(&column.position) {
+            column.name.clone_from(name);
+        }
+    }
+}
+
+/// Leaves out the values of a text file that the table computes itself, as COPY does for Parquet. Returns the notes.
+fn drop_generated(file: &mut LoadFile, targets: &[TargetColumn]) -> Vec<String> {
+    let is_generated = |column: &&FileColumn| find_target(file, column, targets, false).is_ok_and(|of| of.is_generated);
+    let generated: Vec<_> = file.columns.iter().filter(is_generated).map(|column| column.name.clone()).collect();
+    if file.layout.is_some() && generated.len() < file.columns.len() {
+        file.columns.retain(|column| !generated.contains(&column.name));
+    }
+    generated.iter().map(|name| format!("{name}: left out, since the table generates it")).collect()
+}
+
 fn infer_columns(
     files: &[LoadFile],
     overall: ReadingEvidence,
@@ -197,11 +231,7 @@ fn infer_columns(
             });
         }
     }
-    let target = |(name, known): (&str, Option<SqlType>)| TargetColumn {
-        name: name.to_owned(),
-        sql_type: known.unwrap_or(SqlType::Text),
-        is_not_null: false,
-    };
+    let target = |(name, known): (&str, Option<SqlType>)| TargetColumn::new(name, known.unwrap_or(SqlType::Text));
     Ok(columns.into_iter().map(target).collect())
 }
 
@@ -227,11 +257,10 @@ fn find_target<'a>(
     is_new: bool,
 ) -> Result<&'a TargetColumn, SqlError> {
     let is_unique = || file.columns.iter().filter(|other| other.label == column.label).count() == 1;
-    let lacks_header = file.layout.as_ref().is_some_and(|layout| !layout.has_header);
     let found = targets.iter().find(|target| !is_new && target.name == column.label && is_unique());
     found
         .or_else(|| targets.iter().find(|target| target.name == column.name))
         .or_else(|| targets.iter().find(|target| sql_name(&target.name) == sql_name(&column.name)))
-        .or_else(|| targets.get(column.position).filter(|_| lacks_header))
+        .or_else(|| targets.get(column.position).filter(|_| file.lacks_header()))
         .ok_or_else(|| bad_file(format!("{} has a column \"{}\", which the table lacks", file.input.name, column.name)))
 }

@@ -203,6 +203,8 @@ fn add_leaf_fields<'a>(field: &'a Field, leaves: &mut Vec<&'a Field>) {
         DataType::Struct(parts) => parts.iter().for_each(|part| add_leaf_fields(part, leaves)),
         DataType::List(part)
         | DataType::LargeList(part)
+        | DataType::ListView(part)
+        | DataType::LargeListView(part)
         | DataType::FixedSizeList(part, _)
         | DataType::Map(part, _) => {
             add_leaf_fields(part, leaves);
@@ -238,6 +240,7 @@ fn decoded_as(field: &FieldRef, root: &Type) -> FieldRef {
         DataType::Dictionary(_, values) if values.is_string() => DataType::Utf8View,
         DataType::Utf8 | DataType::LargeUtf8 => DataType::Utf8View,
         DataType::Binary | DataType::LargeBinary => DataType::BinaryView,
+        DataType::ListView(item) | DataType::LargeListView(item) => DataType::List(Arc::clone(item)),
         other => other.clone(),
     };
     Arc::new(Field::clone(field).with_data_type(data_type))
@@ -257,7 +260,11 @@ fn type_of(field: &Field, root: &Type) -> SqlType {
     let has = |logical: LogicalType| has_leaf(root, &|leaf| leaf.get_basic_info().logical_type_ref() == Some(&logical));
     match field.data_type() {
         DataType::Utf8 if field.metadata().contains_key(SQL_TYPE_KEY) => column_type(field).unwrap_or(SqlType::Text),
-        DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _)
+        DataType::List(item)
+        | DataType::LargeList(item)
+        | DataType::ListView(item)
+        | DataType::LargeListView(item)
+        | DataType::FixedSizeList(item, _)
             if !item.data_type().is_nested() =>
         {
             let declared = field.metadata().get(SQL_TYPE_KEY).and_then(|name| SqlType::parse(name));

@@ -8,12 +8,11 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_files::load::{InputFile, LoadFile, TablePlan, TargetColumn};
+use meridian_planner_files::load::{InputFile, LoadFile, TARGET_COLUMNS, TablePlan, TargetColumn};
 use meridian_planner_files::parquet::MemoryBudget;
 use meridian_planner_session::session::is_about_row;
 use meridian_planner_session::stream::cancellable;
 use meridian_planner_syntax::name::Name;
-use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -33,8 +32,6 @@ static TURNS: Semaphore = Semaphore::const_new(2);
 /// Blocks that wait for the COPY: 4 x 256 KiB.
 const BLOCKS_MAX: usize = 4;
 
-const COLUMNS: &str = "SELECT attname, format_type(atttypid, atttypmod), format_type(atttypid, NULL), attnotnull
-    FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 /// The converted rows have ISO's order, and may lack a zone.
 const SETTINGS: &str = "SELECT set_config('timezone', $1, false), set_config('datestyle', 'ISO, MDY', false)";
 
@@ -57,7 +54,7 @@ pub async fn run(call: &mut Call, request: LoadRequest, upload: Upload) -> Resul
         let (name, options) = (&request.file_name, &request.options);
         let parquet = open_parquet(&path, name)?;
         let file = LoadFile::read(InputFile::open(&path, name.clone(), Arc::default())?, options, Arc::clone(&budget))?;
-        let plan = TablePlan::try_new(vec![file], existing, options)?;
+        let plan = TablePlan::try_new(vec![file], &[], existing, options)?;
         let first_rows = first_rows(&plan.copies[0], parquet, options, budget)?;
         Ok(Arc::new(PlannedLoad { request, plan, first_rows, _turn: turn }))
     });
@@ -137,12 +134,8 @@ async fn start_statement(call: &mut Call, sql: &str) -> Result<Outcome, SqlError
 
 /// `None` if there is no such table.
 async fn existing_columns(call: &mut Call, table: &str) -> Result<Option<Vec<TargetColumn>>, SqlError> {
-    let rows = run_one(call, COLUMNS, vec![table.into()]).await?.rows;
-    let column = |row: &Value| {
-        let text = |at: usize| row[at].as_str().unwrap_or_default();
-        let sql_type = SqlType::parse(text(1)).or_else(|| SqlType::parse(text(2))).unwrap_or(SqlType::Text);
-        TargetColumn { name: text(0).to_owned(), sql_type, is_not_null: text(3) == "t" }
-    };
+    let rows = run_one(call, TARGET_COLUMNS, vec![table.into()]).await?.rows;
+    let column = |row: &Value| TargetColumn::of_catalog(std::array::from_fn(|at| row[at].as_str().unwrap_or_default()));
     Ok((!rows.is_empty()).then(|| rows.iter().map(column).collect()))
 }
 
