@@ -45,6 +45,8 @@ pub(super) struct Sink {
     pub calls: Vec<Expr>,
     /// Whether the calls need several orders. DataFusion sorts for each `array_agg`, but once for the others.
     pub has_several_orders: bool,
+    /// Whether the calls without an order may get that of their input, beside calls that have their own.
+    pub may_inherit_order: bool,
 }
 
 impl Sink {
@@ -376,7 +378,8 @@ impl Lowering<'_> {
         if clauses.is_distinct && clauses.order.is_empty() && clauses.over.is_none() {
             clauses.order.push(text.expr.clone().sort(true, false));
         }
-        if delimiter.literal().is_some() && (clauses.order.is_empty() || !sink.has_several_orders) {
+        let has_own_sort = sink.may_inherit_order || sink.has_several_orders && !clauses.order.is_empty();
+        if delimiter.literal().is_some() && !has_own_sort {
             return self.emit(sink, "string_agg", vec![text, delimiter], &clauses);
         }
         let is_text = text.expr.clone().is_not_null();

@@ -14,6 +14,7 @@ use meridian_proto::sqlstate::TOO_MANY_COLUMNS;
 
 use super::aggregates::{Clauses, Sink};
 use super::keys::Use;
+use super::subqueries::is_correlated;
 use super::{Lowering, Result, Rows, Value, filtered, lost};
 use crate::rules::sorted_inputs::keep_order;
 
@@ -29,7 +30,11 @@ impl Lowering<'_> {
         }
         let mut orders = query.aggregates.iter().map(|aggregate| &aggregate.order).filter(|order| !order.is_empty());
         let has_several_orders = orders.next().is_some_and(|first| orders.any(|other| other != first));
-        let mut sink = Sink { has_several_orders, ..Sink::default() };
+        let is_sorted = |call: &tree::Aggregate| call.is_distinct || !call.order.is_empty();
+        let may_inherit_order = query.aggregates.iter().any(is_sorted)
+            && !query.aggregates.iter().all(is_sorted)
+            && (is_correlated(query) || query.any(&mut |part, _| matches!(part.node, Node::Subquery(..))));
+        let mut sink = Sink { has_several_orders, may_inherit_order, ..Sink::default() };
         let aggregates =
             query.aggregates.iter().map(|of| self.aggregate(&mut sink, of, None)).collect::<Result<_>>()?;
         let input = sink.complete(input)?;

@@ -73,3 +73,4 @@ SELECT ARRAY(SELECT (SELECT name FROM letters WHERE id = g) FROM generate_series
 SELECT g, (SELECT name FROM letters WHERE id = g) FROM generate_series(9, 1, -1) g;
 SELECT id, (SELECT name FROM letters WHERE id = s.id) FROM (SELECT id FROM letters ORDER BY id DESC LIMIT 7) s;
 SELECT id, lag((SELECT name FROM letters WHERE id = s.id)) OVER () FROM (SELECT id FROM letters ORDER BY id DESC) s ORDER BY id;
+SELECT string_agg((SELECT name FROM letters WHERE id = g), ''), string_agg(g::text, '' ORDER BY g), count(DISTINCT g) FROM generate_series(9, 1, -1) g;
