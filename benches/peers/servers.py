@@ -1,4 +1,4 @@
-"""The servers that writes.py loads, on loopback. A server's cost is the processor time of all its processes."""
+"""The servers of writes.py and files.py, on loopback. A server's cost is the processor time of all its processes."""
 
 # The environment of the linter lacks the peers.
 # mypy: disable-error-code="import-not-found, import-untyped"
