@@ -11,6 +11,8 @@ use super::options::EpochUnit;
 
 pub(super) const DATE_ORDERS: [DateOrder; 3] = [DateOrder::Mdy, DateOrder::Dmy, DateOrder::Ymd];
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
+/// JavaScript writes the longest dates, with the whole name of their zone.
+const DATE_BYTES_MAX: usize = 96;
 /// Days since 1899-12-30 that may be a spreadsheet's dates: from 1970 to 2064.
 pub(super) const LIKELY_SPREADSHEET_DAYS: std::ops::Range<i64> = 25_569..60_000;
 /// Seconds since 1970 that count as times when nobody says so: from 1990 to 2100.
@@ -47,9 +49,22 @@ impl<'a> DateShape<'a> {
     }
 }
 
+/// Whether a value has the form `2024-01-31 10:00:00`, with at most a fraction and an offset after it.
+#[inline]
+pub(super) fn is_iso(value: &[u8]) -> bool {
+    let [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _, b' ' | b'T', _, _, b':', _, _, b':', _, _, rest @ ..] = value
+    else {
+        return false;
+    };
+    rest.iter().all(|byte| matches!(byte, b'0'..=b':' | b'.' | b'+' | b'-' | b'Z'))
+}
+
 /// Rewrites the spellings of times that PostgreSQL's parser refuses, or reads otherwise than their writers mean.
 pub(super) fn respelled(value: &[u8], order: Option<DateOrder>) -> Cow<'_, [u8]> {
     let mut value = Cow::Borrowed(value);
+    if is_iso(&value) {
+        return value;
+    }
     let length = value.len();
     if value.iter().any(|byte| *byte == b',' || byte.is_ascii_alphabetic() && !b"TZ".contains(byte)) {
         respell_words(value.to_mut(), order);
@@ -238,5 +253,7 @@ fn number_count(value: &[u8]) -> usize {
 fn names_month(value: &[u8]) -> bool {
     let is_month =
         |word: &[u8]| word.len() >= 3 && MONTHS.iter().any(|of| of.as_bytes().eq_ignore_ascii_case(&word[..3]));
-    value.len() < 64 && number_count(value) >= 2 && value.split(|byte| !byte.is_ascii_alphabetic()).any(is_month)
+    value.len() <= DATE_BYTES_MAX
+        && number_count(value) >= 2
+        && value.split(|byte| !byte.is_ascii_alphabetic()).any(is_month)
 }

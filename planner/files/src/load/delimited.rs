@@ -1,8 +1,9 @@
 //! Splits CSV and TSV into rows. The `csv` crate accepts any input, so an unclosed quote would swallow later rows.
 
 use std::io::{self, BufRead};
+use std::ops::Range;
 
-use memchr::{memchr, memchr2};
+use memchr::{memchr, memchr_iter, memchr2};
 
 use super::input::TextReader;
 use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
@@ -39,6 +40,9 @@ impl DelimitedReader {
     }
 
     fn split(&mut self, record: &mut TextRecord) -> io::Result<()> {
+        if self.delimiter != b' ' && !(self.has_quotes && memchr(b'"', &record.bytes).is_some()) {
+            return self.split_unquoted(record);
+        }
         let (mut at, mut is_all_quoted) = (0, true);
         while at < record.bytes.len() {
             let bytes = &record.bytes[..];
@@ -60,7 +64,7 @@ impl DelimitedReader {
                 break;
             }
             if record.cells.len() > COLUMNS_MAX {
-                return Err(malformed(record.line, &format!("a row has more than {COLUMNS_MAX} fields")));
+                return Err(too_wide(record.line));
             }
             at += 1;
         }
@@ -68,6 +72,29 @@ impl DelimitedReader {
         if is_all_quoted {
             record.cells.iter_mut().filter(|(range, _)| range.is_empty()).for_each(|cell| cell.1 = CellKind::Null);
         }
+        Ok(())
+    }
+
+    /// The fast path. A search for all delimiters at once has no branch for each byte.
+    fn split_unquoted(&self, TextRecord { line, bytes, cells }: &mut TextRecord) -> io::Result<()> {
+        let row = bytes.strip_suffix(b"\r\n").unwrap_or(&bytes[..bytes.len() - 1]);
+        let mut start = 0;
+        let mut push = |end: usize| {
+            let cell = &row[start..end];
+            cells.push(match cell {
+                [] => (start..end, CellKind::Null),
+                [b' ', ..] | [.., 0..=b' '] => trimmed(row, start..end),
+                _ => (start..end, CellKind::Untyped),
+            });
+            start = end + 1;
+            cells.len()
+        };
+        for end in memchr_iter(self.delimiter, row) {
+            if push(end) > COLUMNS_MAX {
+                return Err(too_wide(*line));
+            }
+        }
+        push(row.len());
         Ok(())
     }
 
@@ -127,6 +154,17 @@ impl DelimitedReader {
         }
         Ok(true)
     }
+}
+
+fn trimmed(row: &[u8], cell: Range<usize>) -> (Range<usize>, CellKind) {
+    let start = cell.start + row[cell.clone()].iter().take_while(|byte| **byte == b' ').count();
+    let kept = start..start + row[start..cell.end].trim_ascii_end().len();
+    let kind = if kept == cell { CellKind::Untyped } else { CellKind::Trimmed };
+    (kept.clone(), if kept.is_empty() { CellKind::Null } else { kind })
+}
+
+fn too_wide(line: u64) -> io::Error {
+    malformed(line, &format!("a row has more than {COLUMNS_MAX} fields"))
 }
 
 #[inline]

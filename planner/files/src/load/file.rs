@@ -12,6 +12,7 @@ use super::layout::TextLayout;
 use super::options::{LoadOptions, bad_file};
 use super::parquet_records::for_records;
 use super::profile::{ColumnProfile, ValueSpelling};
+use super::profile_threads::profile_rows;
 use super::record::TextRecord;
 use crate::parquet::{MemoryBudget, ParquetFile};
 
@@ -94,17 +95,16 @@ impl LoadFile {
     }
 
     fn read_text(&mut self, options: &LoadOptions) -> std::io::Result<()> {
-        let (layout, mut profiles) = (TextLayout::detect(&self.input, options)?, Vec::new());
-        let labels = layout.for_rows(&self.input, options, |record| {
-            profiles.resize_with(profiles.len().max(record.cells.len()), ColumnProfile::default);
-            for (index, profile) in profiles.iter_mut().enumerate() {
-                let (value, kind) = record.cell(index);
-                profile.add(value, kind, record.line, options);
-            }
-            self.row_count += 1;
-            self.totals_line = is_totals(record).then_some(record.line);
-            true
-        })?;
+        let layout = TextLayout::detect(&self.input, options)?;
+        let (labels, mut profiles) = profile_rows(options, |rows| {
+            layout.for_rows(&self.input, options, |record| {
+                rows.push(record);
+                self.row_count += 1;
+                self.totals_line = is_totals(record).then_some(record.line);
+                true
+            })
+        });
+        let labels = labels?;
         profiles.resize_with(labels.len(), ColumnProfile::default);
         for (position, (label, mut profile)) in labels.into_iter().zip(profiles).enumerate() {
             profile.finish();

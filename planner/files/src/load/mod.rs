@@ -15,6 +15,7 @@ mod numbers;
 mod dates;
 mod layout;
 mod profile;
+mod profile_threads;
 mod file;
 mod target;
 mod rows;

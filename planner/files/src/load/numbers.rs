@@ -1,7 +1,7 @@
 //! Numbers as people write them: with either decimal mark, groups of thousands, and an accountant's minus.
 
 /// Digits that suffice to print any float8. A number with more is not one.
-const FLOAT_DIGITS_MAX: usize = 17;
+pub(super) const FLOAT_DIGITS_MAX: usize = 17;
 
 /// The narrowest type that keeps a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +48,19 @@ pub(super) fn write_number(value: &[u8], mark: u8, out: &mut Vec<u8>) -> Option<
     Some(if digit_count <= FLOAT_DIGITS_MAX && is_in_range { NumberKind::Float } else { NumberKind::Numeric })
 }
 
+/// The digits before and after the point, if a number has nothing else but a minus.
+#[inline]
+pub(super) fn split_plain(value: &[u8]) -> Option<(&[u8], &[u8])> {
+    match split_digits(value.strip_prefix(b"-").unwrap_or(value)) {
+        ([], _) => None,
+        (whole, []) => Some((whole, &[])),
+        (whole, [b'.', fraction @ ..]) if !fraction.is_empty() && fraction.iter().all(u8::is_ascii_digit) => {
+            Some((whole, fraction))
+        }
+        _ => None,
+    }
+}
+
 /// Whether a number in SQL's spelling has the same digits after it was a float8.
 pub(super) fn is_kept_by_float(number: &[u8]) -> bool {
     let Some(float) = parse::<f64>(number).filter(|float| float.is_normal()) else { return true };
@@ -86,7 +99,8 @@ pub(super) fn split_digits(value: &[u8]) -> (&[u8], &[u8]) {
     value.split_at(value.iter().position(|byte| !byte.is_ascii_digit()).unwrap_or(value.len()))
 }
 
-fn is_special(value: &[u8]) -> bool {
+#[inline]
+pub(super) fn is_special(value: &[u8]) -> bool {
     value.first().is_some_and(u8::is_ascii_alphabetic)
         && ["nan", "inf", "infinity"].iter().any(|word| word.as_bytes().eq_ignore_ascii_case(value))
 }

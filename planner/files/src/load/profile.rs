@@ -13,13 +13,18 @@ use super::dates::{
     DATE_ORDERS, DateShape, has_clock, has_zone, is_compact, is_period, is_time_of_day, lacks_century, respelled,
     write_reordered,
 };
-use super::numbers::{NumberKind, is_address, is_code, is_kept_by_float, parse, split_digits, write_number};
+use super::numbers::{
+    FLOAT_DIGITS_MAX, NumberKind, is_address, is_code, is_kept_by_float, is_special, parse, split_digits, split_plain,
+    write_number,
+};
 use super::options::{LoadOptions, is_missing, show_value};
 use super::record::CellKind;
 
 pub(super) const DECIMAL_MARKS: [u8; 2] = *b".,";
-/// JavaScript writes the longest dates, with the whole name of their zone.
-const DATE_BYTES_MAX: usize = 96;
+/// [`PossibleReadings::excluded`] once the decimal mark is known to be a point.
+const COMMA_EXCLUDED: u8 = 0b10;
+/// A float8 keeps every number of this length.
+const SHORT_BYTES_MAX: usize = 15;
 /// Parsed values that a column holds before they are dropped.
 const HELD_VALUES_MAX: usize = 4096;
 /// Long numbers of a column that are tried as floats, which is slow. Most decimals of that length fail.
@@ -92,6 +97,8 @@ pub(super) struct ColumnProfile {
     long_float_count: usize,
     times: Option<ColumnBuilder>,
     clocks: Option<ColumnBuilder>,
+    /// The rows of one moment often follow one another.
+    last_date: Vec<u8>,
     scratch: Vec<u8>,
 }
 
@@ -159,6 +166,7 @@ impl ColumnProfile {
     fn classify(&mut self, value: &[u8], kind: CellKind, line: u64, options: &LoadOptions) -> ValueClass {
         match kind {
             CellKind::JsonNested => ValueClass::Nested,
+            _ if !value.is_empty() && value == self.last_date => ValueClass::Date,
             CellKind::Untyped | CellKind::Trimmed if self.try_number(value, line) => {
                 if is_code(value) {
                     ValueClass::Code
@@ -177,17 +185,51 @@ impl ColumnProfile {
                 self.add_spelling(ValueSpelling::Period, true);
                 ValueClass::Text
             }
-            _ if self.try_date(value, line, options) => ValueClass::Date,
+            _ if self.try_date(value, line, options) => {
+                self.last_date.clear();
+                self.last_date.extend_from_slice(value);
+                ValueClass::Date
+            }
             _ if is_time_of_day(value) && self.parses_as_time(value, options) => ValueClass::Time,
             _ if is_uuid(value) => ValueClass::Uuid,
             _ => ValueClass::Text,
         }
     }
 
+    #[inline]
     fn try_number(&mut self, value: &[u8], line: u64) -> bool {
+        let is_word = value.first().is_some_and(u8::is_ascii_alphabetic) && !is_special(value);
+        !is_word && (self.try_plain_number(value) || self.try_spelled_number(value, line))
+    }
+
+    /// The fast path, for a number that can add nothing to the profile but its kind and its size.
+    #[inline]
+    fn try_plain_number(&mut self, value: &[u8]) -> bool {
+        let Some((whole, fraction)) = split_plain(value).filter(|_| self.has_spelling(ValueSpelling::NotCompact))
+        else {
+            return false;
+        };
+        let digits_max = if self.long_float_count < LONG_FLOATS_MAX { SHORT_BYTES_MAX - 2 } else { FLOAT_DIGITS_MAX };
+        let digit_count = if whole == b"0" { 0 } else { whole.len() } + fraction.len();
+        if whole.len() > SHORT_BYTES_MAX {
+            return false;
+        } else if fraction.is_empty() {
+            self.number_kinds.iter_mut().for_each(|kinds| *kinds |= 1 << NumberKind::Integer as u8);
+        } else if self.marks.excluded == COMMA_EXCLUDED && digit_count <= digits_max {
+            self.number_kinds[0] |= 1 << NumberKind::Float as u8;
+            self.add_spelling(ValueSpelling::Nanoseconds, fraction.len() > 6);
+        } else {
+            return false;
+        }
+        let size = whole.iter().fold(0, |size, digit| size * 10 + i64::from(digit - b'0'));
+        widen(&mut self.number_range, if value[0] == b'-' { -size } else { size });
+        true
+    }
+
+    fn try_spelled_number(&mut self, value: &[u8], line: u64) -> bool {
         let unsigned = value.strip_prefix(b"-").unwrap_or(value);
         let (digits, rest) = split_digits(unsigned);
-        let is_short = !digits.is_empty() && value.len() <= 15;
+        let is_short = !digits.is_empty() && value.len() <= SHORT_BYTES_MAX;
         let kinds = match rest {
             [] if is_short => [Some(NumberKind::Integer); 2],
             [b'.', fraction @ ..] if is_short && fraction.len() != 3 && split_digits(fraction).1.is_empty() => {
@@ -224,7 +266,7 @@ impl ColumnProfile {
     }
 
     fn try_date(&mut self, value: &[u8], line: u64, options: &LoadOptions) -> bool {
-        if value.len() > DATE_BYTES_MAX {
+        if DateShape::of(value).is_none() {
             return false;
         }
         let value = &*respelled(value, options.date_order);

@@ -13,10 +13,12 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::time::US_PER_DAY;
 
-use super::dates::{DateShape, has_clock, has_zone, is_compact, is_period, respelled, write_compact, write_reordered};
+use super::dates::{
+    DateShape, has_clock, has_zone, is_compact, is_iso, is_period, respelled, write_compact, write_reordered,
+};
 use super::file::LoadFile;
 use super::input::BLOCK_BYTES;
-use super::numbers::{parse, split_digits, write_number};
+use super::numbers::{parse, split_digits, split_plain, write_number};
 use super::options::{EpochUnit, LoadOptions, is_missing, show_value};
 use super::parquet_records::for_records;
 use super::record::{CellKind, TextRecord};
@@ -114,7 +116,12 @@ impl FileCopy {
 
     fn write_row(&self, record: &TextRecord, options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), SqlError> {
         for conversion in &self.conversions {
-            let start = out.len();
+            let (start, (value, kind)) = (out.len(), record.cell(conversion.position));
+            if kind == CellKind::Untyped && options.nulls.is_empty() && conversion.is_plain(value) {
+                out.extend_from_slice(value);
+                out.push(b'\t');
+                continue;
+            }
             match conversion.write(record, options, out).map_err(|reason| self.locate(record, conversion, &reason))? {
                 true => escape(out, start),
                 false => out.extend_from_slice(b"\\N"),
@@ -182,6 +189,20 @@ impl FileCopy {
 }
 
 impl ColumnConversion {
+    /// The fast path: whether COPY reads the value as it is, and it needs no escape.
+    #[inline]
+    fn is_plain(&self, value: &[u8]) -> bool {
+        match &self.target.sql_type {
+            SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => !value.is_empty() && value.iter().all(u8::is_ascii_digit),
+            SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(None) => {
+                self.mark == b'.' && split_plain(value).is_some()
+            }
+            SqlType::Text => is_unescaped(value),
+            SqlType::Timestamp | SqlType::Timestamptz => is_iso(value) && is_unescaped(value),
+            _ => false,
+        }
+    }
+
     /// Appends the value in SQL's spelling. Returns false for NULL.
     fn write(&self, record: &TextRecord, options: &LoadOptions, out: &mut Vec<u8>) -> Result<bool, String> {
         let (value, kind) = record.cell(self.position);
@@ -272,9 +293,15 @@ fn is_midnight(time: &[u8], options: &LoadOptions) -> bool {
             .is_none_or(|times| times.as_primitive::<TimestampMicrosecondType>().value(0) % US_PER_DAY == 0)
 }
 
+/// Has no branch for each byte, so that the compiler can vectorize it.
+#[inline]
+fn is_unescaped(value: &[u8]) -> bool {
+    value.iter().fold(true, |is_plain, byte| is_plain & (*byte >= b' ') & (*byte != b'\\'))
+}
+
 /// Escapes the value that begins at `start`.
 fn escape(block: &mut Vec<u8>, start: usize) {
-    if block[start..].iter().all(|byte| *byte >= b' ' && *byte != b'\\') {
+    if is_unescaped(&block[start..]) {
         return;
     }
     for byte in block.split_off(start) {
