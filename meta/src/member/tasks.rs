@@ -242,12 +242,18 @@ impl Discovery {
             }
             let mut addresses = self.addresses();
             let mut asked = 0;
-            while let Some(peer) = addresses.get(asked).cloned() {
+            while let Some(peer) = addresses.get(asked).filter(|_| !self.group.is_current(LEADER_SILENCE)).cloned() {
                 asked += 1;
                 self.options.channels.reconnect(&peer);
                 let mut client = WireClient::new(self.options.channels.channel(&peer));
-                let answer = tokio::time::timeout(ANNOUNCE_TIMEOUT, client.status(self.question())).await;
+                let question = self.question();
+                let stage = question.stage;
+                let answer = tokio::time::timeout(ANNOUNCE_TIMEOUT, client.status(question)).await;
                 let Ok(Ok(status)) = answer else { continue };
+                // An older process of this node may have hung on the question, and object to a stage that is over.
+                if stage != self.question().stage {
+                    continue;
+                }
                 let status = status.into_inner();
                 if let Err(reason) = self.learn(&peer, &status) {
                     self.group.expel(reason);
@@ -268,7 +274,7 @@ impl Discovery {
         let mut addresses = self.options.peers.clone();
         // After a start the catalog lacks all entries since its last image, until a leader has committed them again.
         let members = self.group.membership();
-        let members = members.voters.union(&members.learners);
+        let members = members.voters.union(&members.learners).filter(|member| **member != self.group.node().0);
         addresses.extend(members.filter_map(|member| self.group.address_of(NodeId(*member))));
         let known = self.group.read(|state| {
             let nodes = state.catalog.access_nodes();
