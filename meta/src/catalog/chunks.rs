@@ -105,16 +105,21 @@ impl Catalog {
     /// Removes chunks whose decisions are known to all participants. Their files may be deleted.
     pub(super) fn forget_chunks(&mut self, chunks: &[ChunkId]) -> Outcome {
         for id in chunks {
-            if !self.is_kept_for_backup(*id)
-                && let Some(chunk) = self.dropping.remove(id)
-            {
-                for node in chunk.nodes() {
-                    self.copies.remove(&(node, *id));
-                }
-                self.changed.insert(CatalogObjectKey::Chunk(*id));
+            if !self.is_kept_for_backup(*id) {
+                self.forget_dropped(*id);
             }
         }
         Ok(Reply::Done)
+    }
+
+    /// Removes a dropped chunk even if a backup has yet to capture it. That backup starts again.
+    pub(super) fn forget_dropped(&mut self, id: ChunkId) {
+        if let Some(chunk) = self.dropping.remove(&id) {
+            for node in chunk.nodes() {
+                self.copies.remove(&(node, id));
+            }
+            self.changed.insert(CatalogObjectKey::Chunk(id));
+        }
     }
 
     /// Checks that all chunks of the table are sealed in their current epochs, and so have no rows.

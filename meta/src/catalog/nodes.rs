@@ -179,7 +179,7 @@ impl Catalog {
         // The node may be lost for good. Then no process can tell the decisions of the dropped chunks that only it
         // had, so they are forgotten.
         let decided: Vec<_> = self.chunks_on(id).filter(|chunk| chunk.in_sync == [id]).map(|chunk| chunk.id).collect();
-        self.forget_chunks(&decided)?;
+        decided.into_iter().for_each(|chunk| self.forget_dropped(chunk));
         self.evict_copies(id);
         self.nodes.remove(&id);
         self.marks.remove(&id);

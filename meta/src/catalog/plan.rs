@@ -114,7 +114,9 @@ impl Catalog {
         for group in self.groups.values() {
             planner.plan_group(group, &chunks.remove(&group.id).unwrap_or_default());
         }
-        self.dropping.values().for_each(|chunk| planner.plan_primary(chunk));
+        // 0.2.0 kept a dropped chunk for a backup even if its only node was removed.
+        let dropped = self.dropping.values().filter(|chunk| self.nodes.contains_key(&chunk.primary));
+        dropped.for_each(|chunk| planner.plan_primary(chunk));
         planner.start_moves();
         planner.plan
     }

@@ -8,6 +8,8 @@ use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
 use meridian_proto::slot::shard_of;
 use meridian_proto::start::{PastStart, Start};
+use meridian_proto::transfer::{Transfer, TransferKind, TransferProgress};
+use meridian_proto::workspace::Workspace;
 use meridian_proto::{
     ColumnId, Epoch, Incarnation, ProducerId, SchemaVersion, Sequence, Slot, SqlType, StartMark, TimeUs,
 };
@@ -571,6 +573,46 @@ fn a_node_leaves_only_without_chunks() {
     assert_eq!(lab.group("cpu").slots, [[NodeId(1)], [NodeId(1)]]);
     assert!(lab.catalog.gave_node_id(NodeId(2)) && lab.catalog.node(NodeId(2)).is_none());
     assert_eq!(lab.add_data_node(3), NodeId(3), "no id is given twice");
+}
+
+#[test]
+fn a_removed_node_takes_the_dropped_chunks_along_that_a_backup_keeps() {
+    let mut lab = Lab::new(2);
+    lab.ok(create_table("cpu"));
+    lab.ok(create_hypertable("cpu", &[]));
+    let chunks = lab.allocate(&[("cpu", 0, 0)]);
+    lab.ok(Command::DropChunks { table: lab.table("cpu").id, chunks: chunks.clone() });
+    let holder = lab.catalog.dropping[&chunks[0]].primary;
+    let backup = Transfer {
+        kind: TransferKind::Backup,
+        number: 1,
+        name: String::new(),
+        started: TimeUs(0),
+        progress: TransferProgress::default(),
+        forgettable: Some(Vec::new()),
+        resumption: None,
+    };
+    lab.catalog.put_workspace(Workspace {
+        oid: 1,
+        database: lab.catalog.scope,
+        node: NodeId(9),
+        incarnation: Incarnation(1),
+        claims: Vec::new(),
+        locks: Vec::new(),
+        prepared: Vec::new(),
+        stages: None,
+        commit: None,
+        transfer: Some(backup),
+    });
+    assert!(lab.catalog.is_kept_for_backup(chunks[0]));
+
+    let kept = Chunk::clone(&lab.catalog.dropping[&chunks[0]]);
+    lab.catalog.remove_node(holder).unwrap();
+    assert!(lab.catalog.dropping.is_empty());
+
+    // 0.2.0 has kept the chunk.
+    lab.catalog.put_chunk(kept);
+    assert!(lab.catalog.plan(&plan::Heard::default(), true).moves.is_empty());
 }
 
 #[test]
