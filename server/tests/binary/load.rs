@@ -72,6 +72,9 @@ async fn no_value_changes_without_a_word() {
             "2024-01-31 13:00:00+00|12|1|DE|192.168.100.201|-|"
         ]
     );
+    site.write("codes.csv", "part,prefix\n12E3,+49\n7E1,+1\n");
+    let said = site.load("codes.csv").stdout;
+    assert!(said.contains("part: values like 12E3") && said.contains("prefix: values like +49"), "{said}");
     site.write("both.json", r#"{"t": 1, "T": 2.50, "tags": {"a": [0.10]}}"#);
     site.write("one.json", r#"{"T": 3}"#);
     site.load("both.json one.json --table j");

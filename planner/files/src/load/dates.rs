@@ -59,6 +59,30 @@ pub(super) fn is_iso(value: &[u8]) -> bool {
     rest.iter().all(|byte| matches!(byte, b'0'..=b':' | b'.' | b'+' | b'-' | b'Z'))
 }
 
+/// Whether `value` is the valid time `known` with another valid clock of at most six decimals.
+#[inline]
+pub(super) fn is_same_iso_day(value: &[u8], known: &[u8]) -> bool {
+    let (Some((day, clock)), Some((known_day, known_clock))) =
+        (value.split_first_chunk::<{ "2024-01-31 ".len() }>(), known.split_first_chunk())
+    else {
+        return false;
+    };
+    let is_iso_day = matches!(day, [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _, b' ' | b'T']);
+    day == known_day && is_iso_day && after_clock(clock).is_some_and(|zone| after_clock(known_clock) == Some(zone))
+}
+
+/// The offset that follows a clock like `23:59:59.123456`, which may be empty.
+#[inline]
+fn after_clock(value: &[u8]) -> Option<&[u8]> {
+    let ([b'0' | b'1', b'0'..=b'9', rest @ ..] | [b'2', b'0'..=b'3', rest @ ..]) = value else { return None };
+    let [b':', b'0'..=b'5', b'0'..=b'9', b':', b'0'..=b'5', b'0'..=b'9', rest @ ..] = rest else { return None };
+    let zone = match rest.strip_prefix(b".").map(split_digits) {
+        Some((fraction, zone)) => (1..=6).contains(&fraction.len()).then_some(zone)?,
+        None => rest,
+    };
+    matches!(zone, [] | [b'Z'] | [b'+' | b'-', _, _] | [b'+' | b'-', _, _, b':', _, _]).then_some(zone)
+}
+
 /// Rewrites the spellings of times that PostgreSQL's parser refuses, or reads otherwise than their writers mean.
 pub(super) fn respelled(value: &[u8], order: Option<DateOrder>) -> Cow<'_, [u8]> {
     let mut value = Cow::Borrowed(value);
@@ -246,11 +270,16 @@ impl EpochUnit {
     }
 }
 
+#[inline]
 fn number_count(value: &[u8]) -> usize {
-    value.split(|byte| !byte.is_ascii_digit()).filter(|digits| !digits.is_empty()).count()
+    let step = |(count, follows_digit): (usize, bool), byte: &u8| {
+        (count + usize::from(byte.is_ascii_digit() & !follows_digit), byte.is_ascii_digit())
+    };
+    value.iter().fold((0, false), step).0
 }
 
-fn names_month(value: &[u8]) -> bool {
+#[inline]
+pub(super) fn names_month(value: &[u8]) -> bool {
     let is_month =
         |word: &[u8]| word.len() >= 3 && MONTHS.iter().any(|of| of.as_bytes().eq_ignore_ascii_case(&word[..3]));
     value.len() <= DATE_BYTES_MAX

@@ -1,12 +1,13 @@
 //! Splits CSV and TSV into rows. The `csv` crate accepts any input, so an unclosed quote would swallow later rows.
 
 use std::io::{self, BufRead};
-use std::ops::Range;
 
-use memchr::{memchr, memchr_iter, memchr2};
+use memchr::{memchr, memchr2};
 
 use super::input::TextReader;
 use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
+use super::row_batch::{BATCH_BYTES, RowBatch};
+use super::simple_rows::{SimpleRows, trimmed};
 
 const QUOTE_HINT: &str = "if quotes are ordinary characters, use --no-quotes";
 
@@ -39,10 +40,20 @@ impl DelimitedReader {
         }
     }
 
-    fn split(&mut self, record: &mut TextRecord) -> io::Result<()> {
-        if self.delimiter != b' ' && !(self.has_quotes && memchr(b'"', &record.bytes).is_some()) {
-            return self.split_unquoted(record);
+    /// Appends the next rows for as long as they are simple and have `width` fields, which may be none.
+    pub(super) fn read_simple(&mut self, width: usize, batch: &mut RowBatch) -> io::Result<()> {
+        // Between spaces, several delimiters in a row count as one.
+        if self.delimiter != b' ' {
+            let rows = SimpleRows { delimiter: self.delimiter, has_quotes: self.has_quotes, width };
+            let (text, earlier_row_count) = (self.input.fill_buf()?, batch.rows.len());
+            let size = rows.split(&text[..text.len().min(BATCH_BYTES)], self.line_count + 1, batch);
+            self.input.consume(size);
+            self.line_count += (batch.rows.len() - earlier_row_count) as u64;
         }
+        Ok(())
+    }
+
+    fn split(&mut self, record: &mut TextRecord) -> io::Result<()> {
         let (mut at, mut is_all_quoted) = (0, true);
         while at < record.bytes.len() {
             let bytes = &record.bytes[..];
@@ -50,14 +61,12 @@ impl DelimitedReader {
             if self.has_quotes && bytes[start] == b'"' {
                 at = self.read_quoted(record, start + 1)?;
             } else {
-                let is_indented = start > at && self.delimiter != b' ';
+                let field_start = if self.delimiter == b' ' { start } else { at };
                 at = start;
                 while !self.ends_field(bytes[at]) {
                     at += 1;
                 }
-                let end = start + bytes[start..at].trim_ascii_end().len();
-                let kind = if is_indented || end < at { CellKind::Trimmed } else { CellKind::Untyped };
-                record.cells.push((start..end, if start == end { CellKind::Null } else { kind }));
+                record.cells.push(trimmed(bytes, field_start..at));
                 is_all_quoted = false;
             }
             if record.bytes[at] != self.delimiter {
@@ -72,29 +81,6 @@ impl DelimitedReader {
         if is_all_quoted {
             record.cells.iter_mut().filter(|(range, _)| range.is_empty()).for_each(|cell| cell.1 = CellKind::Null);
         }
-        Ok(())
-    }
-
-    /// The fast path. A search for all delimiters at once has no branch for each byte.
-    fn split_unquoted(&self, TextRecord { line, bytes, cells }: &mut TextRecord) -> io::Result<()> {
-        let row = bytes.strip_suffix(b"\r\n").unwrap_or(&bytes[..bytes.len() - 1]);
-        let mut start = 0;
-        let mut push = |end: usize| {
-            let cell = &row[start..end];
-            cells.push(match cell {
-                [] => (start..end, CellKind::Null),
-                [b' ', ..] | [.., 0..=b' '] => trimmed(row, start..end),
-                _ => (start..end, CellKind::Untyped),
-            });
-            start = end + 1;
-            cells.len()
-        };
-        for end in memchr_iter(self.delimiter, row) {
-            if push(end) > COLUMNS_MAX {
-                return Err(too_wide(*line));
-            }
-        }
-        push(row.len());
         Ok(())
     }
 
@@ -154,13 +140,6 @@ impl DelimitedReader {
         }
         Ok(true)
     }
-}
-
-fn trimmed(row: &[u8], cell: Range<usize>) -> (Range<usize>, CellKind) {
-    let start = cell.start + row[cell.clone()].iter().take_while(|byte| **byte == b' ').count();
-    let kept = start..start + row[start..cell.end].trim_ascii_end().len();
-    let kind = if kept == cell { CellKind::Untyped } else { CellKind::Trimmed };
-    (kept.clone(), if kept.is_empty() { CellKind::Null } else { kind })
 }
 
 fn too_wide(line: u64) -> io::Error {

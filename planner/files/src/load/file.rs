@@ -14,6 +14,7 @@ use super::parquet_records::for_records;
 use super::profile::{ColumnProfile, ValueSpelling};
 use super::profile_threads::profile_rows;
 use super::record::TextRecord;
+use super::row_batch::{RowBatch, RowSpan};
 use crate::parquet::{MemoryBudget, ParquetFile};
 
 /// Names that no table may use. A file's `xmin` becomes `xmin_2`.
@@ -96,11 +97,11 @@ impl LoadFile {
 
     fn read_text(&mut self, options: &LoadOptions) -> std::io::Result<()> {
         let layout = TextLayout::detect(&self.input, options)?;
-        let (labels, mut profiles) = profile_rows(options, |rows| {
-            layout.for_rows(&self.input, options, |record| {
-                rows.push(record);
-                self.row_count += 1;
-                self.totals_line = is_totals(record).then_some(record.line);
+        let (labels, mut profiles) = profile_rows(options, |profile| {
+            layout.for_batches(&self.input, options, |batch| {
+                self.row_count += batch.rows.len() as u64;
+                self.totals_line = batch.rows.last().filter(|row| is_totals(&batch, row)).map(|row| row.line);
+                profile(batch);
                 true
             })
         });
@@ -209,8 +210,12 @@ pub(super) fn may_spell_times(sql_type: &SqlType) -> bool {
     matches!(sql_type, SqlType::Int4 | SqlType::Int8 | SqlType::Float8 | SqlType::Numeric(_) | SqlType::Text)
 }
 
-fn is_totals(record: &TextRecord) -> bool {
-    let first = record.values().find(|value| !value.is_empty()).unwrap_or_default();
+fn is_totals(batch: &RowBatch, row: &RowSpan) -> bool {
+    let first = batch.cells[row.cells.clone()]
+        .iter()
+        .map(|cell| batch.value(*cell))
+        .find(|value| !value.is_empty())
+        .unwrap_or_default();
     ["total", "totals", "grand total", "sum"].iter().any(|word| word.as_bytes().eq_ignore_ascii_case(first))
 }
 

@@ -101,9 +101,29 @@ impl ColumnInference<'_> {
                 }
             }
         }
-        let conversion = ColumnConversion { position: *position, target, is_verbatim, mark, order, epoch };
+        let is_plain = self.is_plain(&target.sql_type, mark);
+        let conversion = ColumnConversion { position: *position, target, is_verbatim, is_plain, mark, order, epoch };
         self.note_changes(&conversion, is_number);
         Ok(conversion)
+    }
+
+    /// Whether a column of this type takes all values as they are.
+    fn is_plain(&self, sql_type: &SqlType, mark: u8) -> bool {
+        let profile = &self.column.profile;
+        let has_only = |class: ValueClass| {
+            !profile.has_spelling(ValueSpelling::NotPlain) && profile.classes.iter().all(|(own, ..)| *own == class)
+        };
+        let integers = (1 << NumberKind::Integer as u8) | (1 << NumberKind::WideInteger as u8);
+        match sql_type {
+            SqlType::Text => true,
+            SqlType::Bool => has_only(ValueClass::Boolean),
+            SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => {
+                has_only(ValueClass::Number) && profile.number_kinds[0] & !integers == 0
+            }
+            SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(None) => has_only(ValueClass::Number) && mark == b'.',
+            SqlType::Timestamp | SqlType::Timestamptz => has_only(ValueClass::Date),
+            _ => false,
+        }
     }
 
     /// Tells each way in which a stored value differs from its spelling in the file.
@@ -130,6 +150,8 @@ impl ColumnInference<'_> {
             (has(ValueSpelling::ShortYear) && is_time, "years of two digits lie from 1970 to 2069"),
             (has(ValueSpelling::Period) && is_time, "in times like 08:00-09:00, the second part is read as the zone"),
             (has(ValueSpelling::AccountantMinus) && is_number, "numbers like (5) and 5- are negative"),
+            (has(ValueSpelling::PlusSign) && is_number, "values like +49 are numbers, and lose their sign (--type)"),
+            (has(ValueSpelling::BareExponent) && is_number, "values like 12E3 are numbers with an exponent (--type)"),
             (has(ValueSpelling::Trimmed) && is_string, "spaces around values without quotes are removed"),
         ];
         self.note_rounding(&conversion.target);

@@ -24,6 +24,8 @@ pub struct InputFile {
     pub size_bytes: u64,
     /// Identifies the contents.
     pub hash: String,
+    /// Whether the bytes are valid UTF-8 as they are, without any decompression.
+    is_utf8: bool,
     /// Offset of the current pass over the file.
     pub position: Arc<AtomicU64>,
 }
@@ -36,6 +38,14 @@ struct Transcoder {
     line: usize,
 }
 
+/// Validates UTF-8 that arrives in blocks.
+#[derive(Default)]
+struct Utf8Check {
+    /// The first bytes of a character at the end of the last block.
+    unfinished: Vec<u8>,
+    has_failed: bool,
+}
+
 struct RawReader {
     file: io::Take<File>,
     position: Arc<AtomicU64>,
@@ -44,18 +54,21 @@ struct RawReader {
 impl InputFile {
     /// Hashes the file. `name` stands for it in messages.
     pub fn open(path: &std::path::Path, name: String, position: Arc<AtomicU64>) -> Result<Self, SqlError> {
-        let mut input = Self { name, path: path.to_owned(), size_bytes: 0, hash: String::new(), position };
+        let mut input =
+            Self { name, path: path.to_owned(), size_bytes: 0, hash: String::new(), is_utf8: false, position };
         let metadata = path.metadata().map_err(|error| input.unreadable(&error))?;
         if !metadata.is_file() {
             return Err(bad_file(format!("{} is a directory or a pipe: name regular files", input.name)));
         }
         input.size_bytes = metadata.len();
-        let mut hash = Xxh3::new();
-        input
-            .raw()
-            .and_then(|raw| for_blocks(raw, |block| hash.update(block)))
-            .map_err(|error| input.unreadable(&error))?;
-        Ok(Self { hash: format!("{:032x}", hash.digest128()), ..input })
+        let (mut hash, mut check) = (Xxh3::new(), Utf8Check::default());
+        let read = |block: &[u8]| {
+            hash.update(block);
+            check.push(block);
+        };
+        input.raw().and_then(|raw| for_blocks(raw, read)).map_err(|error| input.unreadable(&error))?;
+        let is_utf8 = !check.has_failed && check.unfinished.is_empty();
+        Ok(Self { hash: format!("{:032x}", hash.digest128()), is_utf8, ..input })
     }
 
     pub(super) fn unreadable(&self, error: &io::Error) -> SqlError {
@@ -93,6 +106,12 @@ impl InputFile {
     }
 
     pub(super) fn text(&self, encoding: &'static Encoding) -> io::Result<TextReader> {
+        if self.is_utf8 && encoding == UTF_8 {
+            let mut text = self.raw()?;
+            let mark_length = Encoding::for_bom(text.fill_buf()?).map_or(0, |(_, length)| length);
+            text.consume(mark_length);
+            return Ok(text);
+        }
         let decoder = encoding.new_decoder_with_bom_removal();
         Ok(buffered(Transcoder { input: self.decompressed()?, decoder, is_finished: false, line: 1 }))
     }
@@ -110,6 +129,7 @@ impl InputFile {
             (Some((encoding, _)), ..) => Ok(encoding),
             (None, true, _) => Ok(UTF_16BE),
             (None, _, true) => Ok(UTF_16LE),
+            _ if self.is_utf8 => Ok(UTF_8),
             _ => match for_blocks(self.text(UTF_8)?, |_| ()) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     check_western(contents).map(|()| WINDOWS_1252)
@@ -125,6 +145,23 @@ impl InputFile {
             file: File::open(&self.path)?.take(self.size_bytes),
             position: Arc::clone(&self.position),
         }))
+    }
+}
+
+impl Utf8Check {
+    fn push(&mut self, block: &[u8]) {
+        let joined;
+        let bytes = match (self.has_failed, self.unfinished.as_slice()) {
+            (true, _) => return,
+            (_, []) => block,
+            (_, start) => {
+                joined = [start, block].concat();
+                &joined
+            }
+        };
+        let rest = &bytes[Encoding::utf8_valid_up_to(bytes)..];
+        self.has_failed = rest.len() >= char::MAX.len_utf8();
+        self.unfinished = if self.has_failed { Vec::new() } else { rest.to_vec() };
     }
 }
 

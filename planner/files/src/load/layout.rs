@@ -7,11 +7,12 @@ use encoding_rs::Encoding;
 
 use super::dates::{DateShape, is_time_of_day};
 use super::delimited::DelimitedReader;
-use super::input::InputFile;
+use super::input::{InputFile, TextReader};
 use super::json::{JsonReader, lines_before_json};
 use super::numbers::write_number;
 use super::options::{LoadOptions, is_missing, show_value};
 use super::record::{TextRecord, malformed};
+use super::row_batch::RowBatch;
 
 /// In rising order of preference: commas also occur within numbers and sentences.
 const DELIMITERS: [u8; 4] = *b",|;\t";
@@ -80,12 +81,7 @@ impl TextLayout {
             while reader.read(&mut record)? && visit(&record) {}
             return Ok(reader.names);
         };
-        let mut reader = DelimitedReader::open(text, delimiter, !options.has_no_quotes, self.skipped_lines)?;
-        let (mut skipped, mut held) =
-            (options.rows_after_header.saturating_add(self.has_header.into()), VecDeque::new());
-        while skipped > 0 && reader.read(&mut record)? {
-            skipped -= 1;
-        }
+        let (mut reader, mut held) = (self.open_rows(text, delimiter, options)?, VecDeque::new());
         while reader.read(&mut record)? {
             if options.footer_rows > 0 {
                 held.push_back(std::mem::take(&mut record));
@@ -100,6 +96,62 @@ impl TextLayout {
             }
         }
         Ok(self.names.clone())
+    }
+
+    /// Like [`Self::for_rows`], and several times faster. The rows before an error are visited too.
+    pub(super) fn for_batches(
+        &self,
+        input: &InputFile,
+        options: &LoadOptions,
+        mut visit: impl FnMut(RowBatch) -> bool,
+    ) -> io::Result<Vec<String>> {
+        let (mut batch, mut is_wanted) = (RowBatch::default(), true);
+        let mut pass_on = |batch: &mut RowBatch| {
+            is_wanted = !batch.is_full() || visit(batch.finish());
+            is_wanted
+        };
+        let names = match self.delimiter.filter(|_| options.footer_rows == 0) {
+            Some(delimiter) => {
+                let reader = self.open_rows(input.text(self.encoding)?, delimiter, options)?;
+                self.fill_batches(reader, &mut batch, pass_on).map(|()| self.names.clone())
+            }
+            None => self.for_rows(input, options, |record| {
+                batch.push(record);
+                pass_on(&mut batch)
+            }),
+        };
+        if is_wanted && !batch.rows.is_empty() {
+            visit(batch.finish());
+        }
+        names
+    }
+
+    fn fill_batches(
+        &self,
+        mut reader: DelimitedReader,
+        batch: &mut RowBatch,
+        mut pass_on: impl FnMut(&mut RowBatch) -> bool,
+    ) -> io::Result<()> {
+        let mut record = TextRecord::default();
+        while pass_on(batch) {
+            reader.read_simple(self.names.len(), batch)?;
+            if !reader.read(&mut record)? {
+                break;
+            }
+            self.check_width(&record)?;
+            batch.push(&record);
+        }
+        Ok(())
+    }
+
+    /// A reader at the first row of data.
+    fn open_rows(&self, text: TextReader, delimiter: u8, options: &LoadOptions) -> io::Result<DelimitedReader> {
+        let mut reader = DelimitedReader::open(text, delimiter, !options.has_no_quotes, self.skipped_lines)?;
+        let mut skipped = options.rows_after_header.saturating_add(self.has_header.into());
+        while skipped > 0 && reader.read(&mut TextRecord::default())? {
+            skipped -= 1;
+        }
+        Ok(reader)
     }
 
     fn check_width(&self, record: &TextRecord) -> io::Result<()> {

@@ -8,6 +8,8 @@
 mod options;
 mod input;
 mod record;
+mod row_batch;
+mod simple_rows;
 mod delimited;
 mod json;
 mod parquet_records;
@@ -15,12 +17,15 @@ mod numbers;
 mod dates;
 mod layout;
 mod profile;
+mod batch_profile;
 mod profile_threads;
 mod file;
 mod target;
 mod rows;
 mod inference;
 mod table;
+#[cfg(test)]
+mod tests;
 
 pub use file::LoadFile;
 pub use input::InputFile;

@@ -13,6 +13,45 @@ pub(super) enum NumberKind {
     Numeric,
 }
 
+/// A number of at most eight bytes that [`split_plain`] accepts, without leading zeros.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ShortNumber {
+    /// The part before the point, with its sign.
+    pub whole: i64,
+    pub has_fraction: bool,
+}
+
+impl ShortNumber {
+    /// Reads the first `length` bytes. It treats them as one integer, since a loop would mispredict each length.
+    #[inline]
+    pub(super) fn of(bytes: &[u8; 8], length: u32) -> Option<Self> {
+        const EACH_BYTE: u64 = 0x0101_0101_0101_0101;
+        let sign_count = u32::from(bytes[0] == b'-');
+        if !(sign_count + 1..=8).contains(&length) {
+            return None;
+        }
+        let digits = (u64::from_le_bytes(*bytes) >> (8 * sign_count)) ^ (EACH_BYTE * u64::from(b'0'));
+        let bit_count = 8 * (length - sign_count);
+        // The highest bit of each byte that is above 9.
+        let above_nine = (((digits & (EACH_BYTE * 0x7f)) + EACH_BYTE * (0x7f - 9)) | digits) & (EACH_BYTE * 0x80);
+        let others = above_nine & (u64::MAX >> (64 - bit_count));
+        let whole_bits = (others.trailing_zeros() & !7).min(bit_count);
+        let has_fraction = (others & others.wrapping_sub(1) == 0)
+            & (digits.wrapping_shr(whole_bits) as u8 == b'.' ^ b'0')
+            & (whole_bits + 8 < bit_count);
+        let has_leading_zero = (whole_bits > 8) & (digits as u8 == 0);
+        if (whole_bits == 0) | has_leading_zero | ((others != 0) & !has_fraction) {
+            return None;
+        }
+        // Each step joins neighbours: digits to pairs, pairs to fours, fours to all eight.
+        let digits = digits << (64 - whole_bits);
+        let pairs = (digits.wrapping_mul(10) + (digits >> 8)) & 0x00ff_00ff_00ff_00ff;
+        let fours = (pairs.wrapping_mul(100) + (pairs >> 16)) & 0x0000_ffff_0000_ffff;
+        let size = i64::from((fours.wrapping_mul(10_000) + (fours >> 32)) as u32);
+        Some(Self { whole: if sign_count == 1 { -size } else { size }, has_fraction })
+    }
+}
+
 /// Appends the number in SQL's spelling. `None` if it is none with this decimal mark; `out` may then have grown.
 pub(super) fn write_number(value: &[u8], mark: u8, out: &mut Vec<u8>) -> Option<NumberKind> {
     let (is_negative, unsigned) = match value {

@@ -40,15 +40,25 @@ pub enum EpochUnit {
 }
 
 impl LoadOptions {
+    #[inline]
     pub(super) fn is_null(&self, value: &[u8]) -> bool {
         self.nulls.iter().any(|null| null.as_bytes() == value)
     }
 }
 
 /// Whether a value means NULL outside of text columns.
+#[inline]
 pub(super) fn is_missing(value: &[u8]) -> bool {
-    const MARKERS: [&str; 10] = ["", "NA", "N/A", "#N/A", "NaT", "NULL", "None", "\\N", "-", "?"];
-    value.len() <= 4 && MARKERS.iter().any(|marker| marker.as_bytes().eq_ignore_ascii_case(value))
+    match value {
+        [] | [b'-' | b'?'] => true,
+        [b'N' | b'n' | b'#' | b'\\', ..] if value.len() <= 4 => is_marker_word(value),
+        _ => false,
+    }
+}
+
+fn is_marker_word(value: &[u8]) -> bool {
+    const WORDS: [&str; 7] = ["NA", "N/A", "#N/A", "NaT", "NULL", "None", "\\N"];
+    WORDS.iter().any(|word| word.as_bytes().eq_ignore_ascii_case(value))
 }
 
 pub(super) fn bad_file(message: impl Into<String>) -> SqlError {

@@ -10,8 +10,8 @@ use meridian_pgtypes::date_style::DateOrder;
 use meridian_proto::SqlType;
 
 use super::dates::{
-    DATE_ORDERS, DateShape, has_clock, has_zone, is_compact, is_period, is_time_of_day, lacks_century, respelled,
-    write_reordered,
+    DATE_ORDERS, DateShape, has_clock, has_zone, is_compact, is_iso, is_period, is_time_of_day, lacks_century,
+    respelled, write_reordered,
 };
 use super::numbers::{
     FLOAT_DIGITS_MAX, NumberKind, is_address, is_code, is_kept_by_float, is_special, parse, split_digits, split_plain,
@@ -22,7 +22,7 @@ use super::record::CellKind;
 
 pub(super) const DECIMAL_MARKS: [u8; 2] = *b".,";
 /// [`PossibleReadings::excluded`] once the decimal mark is known to be a point.
-const COMMA_EXCLUDED: u8 = 0b10;
+pub(super) const COMMA_EXCLUDED: u8 = 0b10;
 /// A float8 keeps every number of this length.
 const SHORT_BYTES_MAX: usize = 15;
 /// Parsed values that a column holds before they are dropped.
@@ -54,8 +54,14 @@ pub(super) enum ValueSpelling {
     ShortYear,
     /// A number that is no time like 20240131.
     NotCompact,
+    /// A number with more than a minus and a point, or a date that is not in ISO's form.
+    NotPlain,
     /// `(5)` or `5-`.
     AccountantMinus,
+    /// `+49`, which may be a code.
+    PlusSign,
+    /// `12E3`, which may be a code.
+    BareExponent,
     Trimmed,
     /// `08:00-09:00`, whose end can be read as a zone.
     Period,
@@ -90,6 +96,7 @@ pub(super) struct ColumnProfile {
     pub number_kinds: [u8; 2],
     /// Least and greatest integer part.
     pub number_range: Option<(i64, i64)>,
+    /// Earliest and latest time, to within a day.
     pub time_range_us: Option<(i64, i64)>,
     /// A bit for each [`ValueSpelling`].
     spellings: u16,
@@ -97,8 +104,8 @@ pub(super) struct ColumnProfile {
     long_float_count: usize,
     times: Option<ColumnBuilder>,
     clocks: Option<ColumnBuilder>,
-    /// The rows of one moment often follow one another.
-    last_date: Vec<u8>,
+    /// The last date that was parsed. The rows of one moment often follow one another.
+    pub last_date: Vec<u8>,
     scratch: Vec<u8>,
 }
 
@@ -115,6 +122,12 @@ impl ColumnProfile {
         }
         self.add_spelling(ValueSpelling::Trimmed, kind == CellKind::Trimmed);
         let class = self.classify(value.trim_ascii(), kind, line, options);
+        let is_plain = match class {
+            ValueClass::Number => split_plain(value).is_some(),
+            ValueClass::Date => is_iso(value),
+            _ => value.trim_ascii().len() == value.len(),
+        };
+        self.add_spelling(ValueSpelling::NotPlain, !is_plain);
         match self.classes.iter_mut().find(|(known, ..)| *known == class) {
             Some((_, count, _)) => *count += 1,
             None => self.classes.push((class, 1, ExampleValue { line, value: show_value(value) })),
@@ -153,6 +166,15 @@ impl ColumnProfile {
             readings.first.is_some() && count - readings.excluded.count_ones() as usize > 1
         };
         is_open(&self.marks, DECIMAL_MARKS.len()) || is_open(&self.orders, DATE_ORDERS.len())
+    }
+
+    /// All that inference reads, but for the range of times.
+    #[cfg(test)]
+    pub(super) fn outline(&self) -> String {
+        let classes = self.classes.iter().map(|(class, count, first)| (*class as u8, count, first.line));
+        let readings = [&self.marks, &self.orders].map(|of| (of.excluded, of.first.as_ref().map(|first| first.line)));
+        let numbers = (self.number_kinds, self.number_range);
+        format!("{:?}", (classes.collect::<Vec<_>>(), &self.markers, readings, numbers, self.spellings))
     }
 
     pub(super) fn has_spelling(&self, spelling: ValueSpelling) -> bool {
@@ -250,6 +272,8 @@ impl ColumnProfile {
             self.add_spelling(ValueSpelling::NotCompact, !is_compact(value));
         }
         self.add_spelling(ValueSpelling::AccountantMinus, matches!(rest, [.., b')' | b'-']));
+        self.add_spelling(ValueSpelling::PlusSign, value[0] == b'+' && split_digits(&value[1..]).1.is_empty());
+        self.add_spelling(ValueSpelling::BareExponent, matches!(rest, [b'e' | b'E', b'0'..=b'9', ..]));
         self.add_spelling(ValueSpelling::Nanoseconds, rest.len() > ".123456".len());
         if rest.iter().any(|byte| DECIMAL_MARKS.contains(byte)) {
             self.marks.add(kinds.map(|kind| kind.is_some()), value, line);
@@ -324,11 +348,13 @@ impl PossibleReadings {
     }
 }
 
+#[inline]
 pub(super) fn widen(range: &mut Option<(i64, i64)>, value: i64) {
     *range = Some(range.map_or((value, value), |(min, max)| (min.min(value), max.max(value))));
 }
 
-fn is_uuid(value: &[u8]) -> bool {
+#[inline]
+pub(super) fn is_uuid(value: &[u8]) -> bool {
     let fits = |(at, byte): (usize, &u8)| {
         if matches!(at, 8 | 13 | 18 | 23) { *byte == b'-' } else { byte.is_ascii_hexdigit() }
     };

@@ -13,15 +13,15 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::time::US_PER_DAY;
 
-use super::dates::{
-    DateShape, has_clock, has_zone, is_compact, is_iso, is_period, respelled, write_compact, write_reordered,
-};
+use super::dates::{DateShape, has_clock, has_zone, is_compact, is_period, respelled, write_compact, write_reordered};
 use super::file::LoadFile;
 use super::input::BLOCK_BYTES;
-use super::numbers::{parse, split_digits, split_plain, write_number};
+use super::layout::TextLayout;
+use super::numbers::{parse, split_digits, write_number};
 use super::options::{EpochUnit, LoadOptions, is_missing, show_value};
 use super::parquet_records::for_records;
 use super::record::{CellKind, TextRecord};
+use super::row_batch::{BATCH_BYTES, RowBatch, RowSpan, WINDOW_BYTES};
 use super::target::TargetColumn;
 
 /// How the values of one column are read.
@@ -30,6 +30,8 @@ pub(super) struct ColumnConversion {
     pub target: TargetColumn,
     /// Whether the values have a type already, as in Parquet.
     pub is_verbatim: bool,
+    /// Whether COPY reads each value as the file spells it, apart from the markers of missing values.
+    pub is_plain: bool,
     pub mark: u8,
     pub order: Option<DateOrder>,
     pub epoch: Option<EpochUnit>,
@@ -58,6 +60,9 @@ impl FileCopy {
     pub fn write(&self, options: &LoadOptions, mut send: impl FnMut(Bytes) -> bool) -> Result<(), SqlError> {
         if self.is_sent_as_parquet() {
             return self.write_parquet(send).map_err(|error| self.file.input.unreadable(&error));
+        }
+        if let Some(layout) = &self.file.layout {
+            return self.write_text(layout, options, send);
         }
         let mut block = Vec::new();
         self.for_rows(options, |record| {
@@ -95,41 +100,130 @@ impl FileCopy {
         self.for_rows(options, |record| {
             for conversion @ ColumnConversion { target, .. } in &self.conversions {
                 value.clear();
-                let checked = conversion.write(record, options, &mut value).and_then(|is_value| match is_value {
-                    true if labels
-                        .get(&target.name)
-                        .is_some_and(|all| all.iter().all(|label| label.as_bytes() != value)) =>
-                    {
-                        Err(format!("{} is no label of the column's enum", show_value(&value)))
-                    }
-                    true => {
-                        from_text(&target.sql_type, &value, &options.format).map(drop).map_err(|error| error.message)
-                    }
-                    false if target.is_not_null => Err("the column is NOT NULL, and the value is missing".to_owned()),
-                    false => Ok(()),
-                });
-                checked.map_err(|reason| self.locate(record, conversion, &reason))?;
+                let checked =
+                    conversion.write(record.cell(conversion.position), options, &mut value).and_then(|is_value| {
+                        match is_value {
+                            true if labels
+                                .get(&target.name)
+                                .is_some_and(|all| all.iter().all(|label| label.as_bytes() != value)) =>
+                            {
+                                Err(format!("{} is no label of the column's enum", show_value(&value)))
+                            }
+                            true => from_text(&target.sql_type, &value, &options.format)
+                                .map(drop)
+                                .map_err(|error| error.message),
+                            false if target.is_not_null => {
+                                Err("the column is NOT NULL, and the value is missing".to_owned())
+                            }
+                            false => Ok(()),
+                        }
+                    });
+                checked.map_err(|reason| self.locate(record.line, conversion, &reason))?;
             }
             Ok(true)
         })
     }
 
-    fn write_row(&self, record: &TextRecord, options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), SqlError> {
+    fn write_text(
+        &self,
+        layout: &TextLayout,
+        options: &LoadOptions,
+        mut send: impl FnMut(Bytes) -> bool,
+    ) -> Result<(), SqlError> {
+        let (mut block, mut failure, checked) = (Vec::new(), None, self.columns_with_gaps(options));
+        let read = layout.for_batches(&self.file.input, options, |batch| {
+            block.reserve((BLOCK_BYTES + 2 * BATCH_BYTES).saturating_sub(block.len()));
+            let converted = batch.rows.iter().try_for_each(|row| match &checked {
+                Some(checked) if self.try_copy_row(&batch, row, checked, &mut block) => Ok(()),
+                _ => self.convert_row(&batch, row, options, &mut block),
+            });
+            failure = converted.err();
+            failure.is_none() && (block.len() < BLOCK_BYTES || send(std::mem::take(&mut block).into()))
+        });
+        failure.map_or(Ok(()), Err)?;
+        read.map_err(|error| self.file.input.unreadable(&error))?;
+        if !block.is_empty() {
+            send(block.into());
+        }
+        Ok(())
+    }
+
+    /// The columns that have missing values; `None` unless all other values go to COPY as they are.
+    fn columns_with_gaps(&self, options: &LoadOptions) -> Option<Vec<usize>> {
+        let is_plain = |(at, conversion): (usize, &ColumnConversion)| conversion.is_plain && conversion.position == at;
+        let with_gaps = self.file.columns.iter().filter(|column| column.has_nulls).map(|column| column.position);
+        (options.nulls.is_empty() && self.conversions.iter().enumerate().all(is_plain)).then(|| with_gaps.collect())
+    }
+
+    /// The fast path, for a row that needs nothing but other delimiters.
+    #[inline]
+    fn try_copy_row(&self, batch: &RowBatch, row: &RowSpan, with_gaps: &[usize], out: &mut Vec<u8>) -> bool {
+        let cells = &batch.cells[row.cells.clone()];
+        let ([first, ..], [.., last]) = (cells, cells) else { return false };
+        if !row.is_bare
+            || cells.len() != self.conversions.len()
+            || with_gaps.iter().any(|column| is_missing(batch.value(cells[*column])))
+        {
+            return false;
+        }
+        let start = out.len();
+        out.extend_from_slice(&batch.bytes[first.start as usize..=(last.start + last.length) as usize]);
+        let copy = &mut out[start..];
+        cells.iter().for_each(|cell| copy[(cell.start + cell.length - first.start) as usize] = b'\t');
+        copy[copy.len() - 1] = b'\n';
+        true
+    }
+
+    fn convert_row(
+        &self,
+        batch: &RowBatch,
+        row: &RowSpan,
+        options: &LoadOptions,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SqlError> {
         for conversion in &self.conversions {
-            let (start, (value, kind)) = (out.len(), record.cell(conversion.position));
-            if kind == CellKind::Untyped && options.nulls.is_empty() && conversion.is_plain(value) {
-                out.extend_from_slice(value);
-                out.push(b'\t');
-                continue;
-            }
-            match conversion.write(record, options, out).map_err(|reason| self.locate(record, conversion, &reason))? {
-                true => escape(out, start),
-                false => out.extend_from_slice(b"\\N"),
+            let cell = batch.cell(row, conversion.position);
+            let value = batch.value(cell);
+            if row.is_unescaped && conversion.is_plain && !is_missing(value) && !options.is_null(value) {
+                let end = out.len() + value.len();
+                match value.len() <= WINDOW_BYTES {
+                    true => out.extend_from_slice(batch.window::<WINDOW_BYTES>(cell)),
+                    false => out.extend_from_slice(value),
+                }
+                out.truncate(end);
+            } else {
+                self.write_cell((value, cell.kind), row.line, conversion, options, out)?;
             }
             out.push(b'\t');
         }
         out.pop();
         out.push(b'\n');
+        Ok(())
+    }
+
+    fn write_row(&self, record: &TextRecord, options: &LoadOptions, out: &mut Vec<u8>) -> Result<(), SqlError> {
+        for conversion in &self.conversions {
+            self.write_cell(record.cell(conversion.position), record.line, conversion, options, out)?;
+            out.push(b'\t');
+        }
+        out.pop();
+        out.push(b'\n');
+        Ok(())
+    }
+
+    fn write_cell(
+        &self,
+        cell: (&[u8], CellKind),
+        line: u64,
+        conversion: &ColumnConversion,
+        options: &LoadOptions,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SqlError> {
+        let start = out.len();
+        match conversion.write(cell, options, out).map_err(|reason| self.locate(line, conversion, &reason))? {
+            true => escape(out, start),
+            false => out.extend_from_slice(b"\\N"),
+        }
         Ok(())
     }
 
@@ -183,29 +277,19 @@ impl FileCopy {
         Ok(())
     }
 
-    fn locate(&self, record: &TextRecord, conversion: &ColumnConversion, reason: &str) -> SqlError {
-        self.file.bad_value(record.line, &conversion.target.name, reason)
+    fn locate(&self, line: u64, conversion: &ColumnConversion, reason: &str) -> SqlError {
+        self.file.bad_value(line, &conversion.target.name, reason)
     }
 }
 
 impl ColumnConversion {
-    /// The fast path: whether COPY reads the value as it is, and it needs no escape.
-    #[inline]
-    fn is_plain(&self, value: &[u8]) -> bool {
-        match &self.target.sql_type {
-            SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => !value.is_empty() && value.iter().all(u8::is_ascii_digit),
-            SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(None) => {
-                self.mark == b'.' && split_plain(value).is_some()
-            }
-            SqlType::Text => is_unescaped(value),
-            SqlType::Timestamp | SqlType::Timestamptz => is_iso(value) && is_unescaped(value),
-            _ => false,
-        }
-    }
-
     /// Appends the value in SQL's spelling. Returns false for NULL.
-    fn write(&self, record: &TextRecord, options: &LoadOptions, out: &mut Vec<u8>) -> Result<bool, String> {
-        let (value, kind) = record.cell(self.position);
+    fn write(
+        &self,
+        (value, kind): (&[u8], CellKind),
+        options: &LoadOptions,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, String> {
         match &self.target.sql_type {
             _ if kind == CellKind::Null => return Ok(false),
             _ if self.is_verbatim => out.extend_from_slice(value),
