@@ -1,6 +1,6 @@
 //! Runs a fragment at the gateway, after a failover or a move has spread its chunks over several shards, when it
 //! must spill, or when its node is of another release. Aggregates, limits, orders and joins hold for a whole partition,
-//! so the shards run only the leaves.
+//! so the shards run only the leaves. Filters and partial aggregates need no gathering, and follow their chunks.
 
 use std::sync::Arc;
 

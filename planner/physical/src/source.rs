@@ -23,7 +23,9 @@ use meridian_client::cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStre
 use meridian_fragment::{
     BARE_VERSION, ChunkScanExec, EachSlotExec, SharedFragment, encode, encode_bare, finishes_slots, fragment_version,
 };
-use meridian_fragment::{BroadcastHashJoinExec, FirstRowsExec, FirstRowsMode, TreeWalk};
+use meridian_fragment::{
+    BroadcastHashJoinExec, BucketAggregateExec, FirstRowsExec, FirstRowsMode, MetadataAggregateExec, TreeWalk,
+};
 use meridian_planner_base::errors::external;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{OUT_OF_MEMORY, STATEMENT_TOO_COMPLEX};
@@ -75,6 +77,21 @@ impl PlannedFragment {
             node = input;
         }
         node.is::<EachSlotExec>()
+    }
+
+    /// Whether the gateway gets the same result if the fragment is sent once for each of several sets of its chunks.
+    fn is_divisible(&self) -> bool {
+        let mut node = &self.plan;
+        while let ([input], None) = (&node.children()[..], node.fetch()) {
+            let is_partial = node.is::<AggregateExec>() && !holds_all_groups(node)
+                || node.is::<BucketAggregateExec>()
+                || node.is::<MetadataAggregateExec>();
+            if !is_partial && !matches!(node.name(), "FilterExec" | "ProjectionExec") {
+                return false;
+            }
+            node = input;
+        }
+        node.is::<ChunkScanExec>() && node.fetch().is_none() && self.plan.properties().output_ordering().is_none()
     }
 }
 
@@ -307,7 +324,7 @@ struct Run {
     context: Arc<TaskContext>,
     /// Shards that have the chunks, at the start or after a change of the route.
     waiting: Vec<Target>,
-    /// Slots that are still to be sent, each by itself.
+    /// Slots, or the chunks of further shards, that are still to be sent, each by itself.
     later: Vec<Target>,
     /// Rows that were held back.
     ready: VecDeque<RecordBatch>,
@@ -475,6 +492,9 @@ impl Run {
 
     async fn route_again(&mut self, target: Target, refusal: Refusal) -> Result<(), Refusal> {
         self.waiting = self.source.route_again(&target, refusal, &mut self.deadline, &self.traffic).await?;
+        if self.waiting.len() > 1 && self.fragment.is_divisible() {
+            self.later.extend(self.waiting.drain(1..));
+        }
         Ok(())
     }
 }

@@ -258,3 +258,34 @@ async fn a_rotten_last_copy_is_reported_and_can_be_dropped() {
     assert_eq!(sql.one("SELECT v FROM t").await, "7");
     cluster.assert_no_panic();
 }
+
+#[tokio::test]
+async fn aggregates_stay_on_the_data_nodes_when_a_chunk_moves_after_planning() {
+    let cluster = Cluster::start(1, 2);
+    let (sql, reader) = (cluster.connect().await, cluster.connect().await);
+    sql.run("CREATE TABLE m (time int NOT NULL, v int); SELECT create_hypertable('m', by_range('time', 100))").await;
+    sql.run("INSERT INTO m SELECT n, n % 7 FROM generate_series(0, 1599) n").await;
+    let chunks = "SELECT chunk_name, data_nodes[1] FROM timescaledb_information.chunks ORDER BY range_start_integer";
+    let chunk = sql.rows(chunks).await.remove(0);
+    let (chunk, from) = chunk.split_once('|').unwrap();
+    let to = if from == "dn1" { "dn2" } else { "dn1" };
+    sql.run("SELECT pg_advisory_lock(1)").await;
+    // The second branch starts when the first has its lock.
+    let query =
+        "SELECT length(pg_advisory_lock(1)::text) UNION ALL SELECT count(*) FROM m GROUP BY time_bucket(800, time)";
+    let moved = async {
+        sql.wait_for("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted", &["1"]).await;
+        sql.run(&format!("CALL move_chunk('_timescaledb_internal.{chunk}', '{from}', '{to}')")).await;
+        sql.run("SELECT pg_advisory_unlock(1)").await;
+    };
+    let explain = format!("EXPLAIN (ANALYZE, FORMAT JSON) {query}");
+    let (plan, ()) = tokio::join!(reader.rows(&explain), moved);
+    let plan = plan.concat();
+    let sum_of = |field: &str| -> u64 {
+        let number =
+            |rest: &str| rest.trim_start().split(|letter: char| !letter.is_ascii_digit()).next()?.parse::<u64>().ok();
+        plan.split(&format!("\"{field}\":")).skip(1).filter_map(number).sum()
+    };
+    assert_eq!(reader.rows(query).await, ["0", "800", "800"]);
+    assert!(sum_of("retries") > 0 && sum_of("rows returned") < 20, "{plan}");
+}
