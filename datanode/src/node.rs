@@ -27,7 +27,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use crate::bridge::{Lane, ShardHandle, ShardThread, core_count, end_process, start_shard};
 use crate::handover::Handover;
@@ -165,7 +165,7 @@ impl DataNode {
             }
         };
         let node = Self::assemble(options, identity, shards, folder, lineage, failures, tier)?;
-        info!(node = %identity.node, incarnation = %identity.incarnation, shards = identity.shards, %version, "serving");
+        debug!(node = %identity.node, incarnation = %identity.incarnation, shards = identity.shards, %version, "data node is serving");
         Ok(node)
     }
 
@@ -593,7 +593,10 @@ async fn announce(
                 let view = options.cluster.catalog.wait_for(version, Instant::now() + START_WAIT).await;
                 match view {
                     Ok(view) => {
-                        info!(chunks = view.chunks_on(identity.node).count(), "known to the catalog");
+                        debug!(
+                            chunks = view.chunks_on(identity.node).count(),
+                            "data node is registered in the catalog"
+                        );
                         return Ok(version);
                     }
                     Err(error) => warn!(%error, "the catalog has not arrived yet"),

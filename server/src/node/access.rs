@@ -60,7 +60,7 @@ impl Access {
         let member = Member::start(options).await.map_err(Failure::failed)?;
         node.services.add(member.service());
         node.services.add(member.founder_service());
-        node.waits_for(&awaited);
+        awaited.iter().for_each(|awaited| node.waits_for(awaited));
         let (cluster, id) = member.ready().await.map_err(Failure::failed)?;
         tracing::debug!(%cluster, node = %id, "member of the meta group");
         Ok(Self { member: Arc::new(RwLock::new(Some(member))), node: id, gateway: None })
@@ -176,18 +176,18 @@ async fn propose_first_password(cluster: &Cluster, verifier: &str) -> Result<(),
     Ok(())
 }
 
-/// Describes what a member waits for before it serves.
-fn awaited(node: &Node) -> Result<String, Failure> {
+/// Describes what a member waits for before it serves; `None` if it creates its own cluster.
+fn awaited(node: &Node) -> Result<Option<String>, Failure> {
     let config = &node.config;
-    Ok(if node.folder.has_member()? {
+    Ok(Some(if node.folder.has_member()? {
         "the meta group to have a leader".to_owned()
     } else if !config.join.is_empty() {
         format!("the cluster at {} to take this node{}", config.join.join(", "), node.init_advice())
     } else if node.folder.has_data_node()? {
         "`meridian cluster recover`, since the folder has a data node but no catalog".to_owned()
     } else if config.role == Role::All {
-        "a new cluster to begin".to_owned()
+        return Ok(None);
     } else {
         format!("`meridian cluster init --cluster {}`", node.addresses.cluster_advertised)
-    })
+    }))
 }

@@ -140,11 +140,13 @@ async fn run_until_stopped(
         node.shutdown().await;
         return Err(failure);
     }
-    if !json {
+    security::warn_of_risks(&node.config, &node.addresses.cluster);
+    // The greeting comes last, where a person at a terminal looks first.
+    if json {
+        tracing::info!("serving");
+    } else {
         node.greet()?;
     }
-    security::warn_of_risks(&node.config, &node.addresses.cluster);
-    tracing::info!("serving");
     let end = tokio::select! {
         () = stop.next() => Ok(End::Stopped),
         () = fenced => Ok(End::Restart),
