@@ -7,6 +7,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::types::Domains;
 use meridian_planner_logical::functions::identifiers::Objects;
+use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::RoleId;
 use meridian_proto::modifier::ARRAY_OID_BIT;
@@ -108,6 +109,10 @@ impl Objects for StatementObjects {
 
     fn composite_named(&self, name: &Name) -> Option<Arc<RecordType>> {
         self.catalog.composite(self.catalog.object(name)?.oid)
+    }
+
+    fn check_relation_name(&self, text: &str) -> Result<(), SqlError> {
+        self.catalog.check_relation_name(text)
     }
 
     fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError> {

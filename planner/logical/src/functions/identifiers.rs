@@ -24,6 +24,11 @@ pub trait Objects: fmt::Debug + Send + Sync {
     /// The error of PostgreSQL's input function for the type if there is no such object.
     fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError>;
 
+    /// Fails if the text names a relation in a schema that the role may not use.
+    fn check_relation_name(&self, _text: &str) -> Result<(), SqlError> {
+        Ok(())
+    }
+
     /// The object's name as its type shows it; `None` if there is no such object.
     fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError>;
 
@@ -45,6 +50,8 @@ pub trait Objects: fmt::Debug + Send + Sync {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Direction {
     Read,
+    /// Like `Read`, for a computed text. The binder has checked the privileges for a literal.
+    CheckedRead,
     Write,
 }
 
@@ -95,7 +102,7 @@ impl Hash for Identify {
 impl ScalarUDFImpl for Identify {
     fn name(&self) -> &'static str {
         match self.direction {
-            Direction::Read => "identifier_in",
+            Direction::Read | Direction::CheckedRead => "identifier_in",
             Direction::Write => "identifier_out",
         }
     }
@@ -105,7 +112,7 @@ impl ScalarUDFImpl for Identify {
     }
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(if self.direction == Direction::Read { self.catalog_type.arrow() } else { self.catalog_type.written() })
+        Ok(if self.direction == Direction::Write { self.catalog_type.written() } else { self.catalog_type.arrow() })
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -124,7 +131,7 @@ impl ScalarUDFImpl for Identify {
 impl Identify {
     fn of_values(&self, values: &ArrayRef) -> Result<ArrayRef> {
         match self.direction {
-            Direction::Read => self.read(&cast(values, &DataType::Utf8)?),
+            Direction::Read | Direction::CheckedRead => self.read(&cast(values, &DataType::Utf8)?),
             Direction::Write => self.write(values),
         }
     }
@@ -142,6 +149,9 @@ impl Identify {
 
     fn read(&self, texts: &ArrayRef) -> Result<ArrayRef> {
         let texts = texts.as_string::<i32>();
+        if (self.direction, self.kind_of_object()) == (Direction::CheckedRead, CatalogType::Regclass) {
+            texts.iter().flatten().try_for_each(|text| self.objects.check_relation_name(text)).map_err(external)?;
+        }
         let find = |text: Option<&str>| text.map(|text| self.objects.find(self.kind_of_object(), text)).transpose();
         let oids = texts.iter().map(find).collect::<Result<UInt32Array, SqlError>>().map_err(external)?;
         Ok(Arc::new(oids))

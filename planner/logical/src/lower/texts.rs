@@ -62,7 +62,8 @@ impl Lowering<'_> {
             (Type::Catalog(CatalogType::Char), _) => self.kernel("left", vec![text, Value::constant(1)])?,
             (Type::Catalog(CatalogType::Name), _) => Value::text(round_time(text.expr, Modifier::Name)),
             (Type::Catalog(of), None) if of.is_named() => {
-                Value::new(identify(self.catalog().objects(), Direction::Read, *of, text.expr), of.arrow())
+                let direction = if text.literal().is_some() { Direction::Read } else { Direction::CheckedRead };
+                Value::new(identify(self.catalog().objects(), direction, *of, text.expr), of.arrow())
             }
             (Type::Catalog(of), None) if of.arrow() == DataType::Utf8 => text,
             (Type::Catalog(of), None) => read(text, SqlType::Int8).arrow_cast(&of.arrow()),

@@ -139,6 +139,8 @@ GRANT ALL ON pay_size, slips, payroll.numbers TO outsider;
 SET ROLE outsider;
 SELECT 'payroll.pay'::regclass;
 --> error 42501
+SELECT (name || '.pay')::regclass FROM (VALUES ('payroll')) v (name);
+--> error 42501
 SELECT to_regclass('payroll.pay');
 --> error 42501
 SELECT pg_relation_size('payroll.pay');
