@@ -1,6 +1,6 @@
 //! A projection with both `n` and `n + 1` gives DataFusion an equivalence class: the second column equals the first
-//! plus one. Each operator from there on compares all classes in pairs, also on the data nodes. So the later items of a
-//! long list read copies of their columns, whose values DataFusion cannot trace.
+//! plus one. Each operator from there on compares all classes in pairs, also on the data nodes. So in a long list, either
+//! the later items or the passed columns become copies, whose values DataFusion cannot trace.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -34,6 +34,11 @@ fn over_copies(mut list: Projection) -> Result<Transformed<Projection>> {
     if positions.is_empty() {
         return Ok(Transformed::no(list));
     }
+    // Each copy that an item reads has a class of its own. A passed column loses its order by being copied.
+    let read: HashSet<Column> = positions.iter().flat_map(|at| list.expr[*at].column_refs()).cloned().collect();
+    if 2 * read.len() > positions.len() {
+        return Ok(Transformed::yes(passing_copies(list, &read)?));
+    }
     let (schema, names, mut copies) =
         (IndexedSchema::new(&input), NamePreserver::new_for_projection(), BTreeMap::new());
     for position in positions {
@@ -50,12 +55,25 @@ fn over_copies(mut list: Projection) -> Result<Transformed<Projection>> {
     let mut columns: Vec<Expr> = input.columns().into_iter().map(Expr::Column).collect();
     for (source, column) in copies {
         let metadata = FieldMetadata::from(schema.field_from_column(&column)?.metadata());
-        // A CASE with a constant condition returns the array itself, and every data node knows it.
-        let copy = when(lit(true), Expr::Column(column.clone())).otherwise(Expr::Column(column))?;
-        columns.push(copy.alias_with_metadata(copy_name(source), Some(metadata)));
+        columns.push(copy_of(column)?.alias_with_metadata(copy_name(source), Some(metadata)));
     }
     list.input = Arc::new(LogicalPlan::Projection(projection(columns, list.input)?));
     Ok(Transformed::yes(list))
+}
+
+fn passing_copies(mut list: Projection, columns: &HashSet<Column>) -> Result<Projection> {
+    for (item, (relation, field)) in list.expr.iter_mut().zip(list.schema.iter()) {
+        if let Some(column) = passed_column(item).filter(|column| columns.contains(column)) {
+            let metadata = Some(FieldMetadata::from(field.metadata()));
+            *item = copy_of(column.clone())?.alias_qualified_with_metadata(relation.cloned(), field.name(), metadata);
+        }
+    }
+    Ok(list)
+}
+
+/// A CASE with a constant condition returns the array itself, and every data node knows it.
+fn copy_of(column: Column) -> Result<Expr> {
+    when(lit(true), Expr::Column(column.clone())).otherwise(Expr::Column(column))
 }
 
 /// The positions of the items that would get a class beyond the limit.
@@ -65,10 +83,7 @@ fn excess_items(items: &[Expr]) -> Vec<usize> {
         let read = item.column_refs();
         passed_column(item).is_none() && !read.is_empty() && read.is_subset(&passed) && !item.is_volatile()
     };
-    let excess: Vec<usize> = (0..items.len()).filter(|at| has_class(&items[*at])).skip(CLASSES_MAX).collect();
-    // Each copy has a class of its own.
-    let copied: HashSet<&Column> = excess.iter().flat_map(|at| items[*at].column_refs()).collect();
-    if 2 * copied.len() <= excess.len() { excess } else { Vec::new() }
+    (0..items.len()).filter(|at| has_class(&items[*at])).skip(CLASSES_MAX).collect()
 }
 
 fn copy_name(source: usize) -> String {
