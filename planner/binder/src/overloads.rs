@@ -171,7 +171,16 @@ impl<'a> Candidate<'a> {
     pub(crate) fn check_determined(&self, arguments: &Arguments) -> Result<(), SqlError> {
         let is_element = |at: &usize| self.pattern(*at).family() == Some(Pattern::Element);
         let mut types = (0..self.places.len()).filter(is_element).map(|at| &arguments.values[at].of).peekable();
-        if self.function.schema.is_some() && types.peek().is_some() && types.all(|given| *given == Type::Unknown) {
+        let lacks_range = |family: Pattern| {
+            let is_range =
+                |at: &usize| self.pattern(*at).is_range() && self.pattern(*at).family().as_ref() == Some(&family);
+            let mut ranges = (0..self.places.len()).filter(is_range).peekable();
+            ranges.peek().is_some() && ranges.all(|at| arguments.values[at].of == Type::Unknown)
+        };
+        let lacks_element = types.peek().is_some() && types.all(|given| *given == Type::Unknown);
+        if self.function.schema.is_some()
+            && (lacks_element || [Pattern::Element, Pattern::Compatible].into_iter().any(lacks_range))
+        {
             let message = "could not determine polymorphic type because input has type unknown";
             return Err(SqlError::new(DATATYPE_MISMATCH, message));
         }
@@ -257,6 +266,8 @@ impl<'a> Candidate<'a> {
                 Pattern::Array => element.clone().array(),
                 Pattern::Compatible | Pattern::CompatibleNonArray => compatible.clone(),
                 Pattern::CompatibleArray => compatible.clone().array(),
+                Pattern::Range | Pattern::Multirange => pattern.instance(&element)?,
+                Pattern::CompatibleRange | Pattern::CompatibleMultirange => pattern.instance(&compatible)?,
                 Pattern::Record if *of == Type::Unknown && !self.function.is_operator() => Type::record(Vec::new()),
                 Pattern::Record if !self.function.is_operator() => matches!(of, Type::Record(_)).then(|| of.clone())?,
                 Pattern::Record => record().filter(|common| matches!(common, Type::Record(_)))?,
@@ -284,6 +295,8 @@ fn result_type(pattern: &Pattern, element: Type, compatible: Type, arguments: &[
         Pattern::Array => element.array(),
         Pattern::Compatible | Pattern::CompatibleNonArray => compatible,
         Pattern::CompatibleArray => compatible.array(),
+        Pattern::Range | Pattern::Multirange => pattern.instance(&element)?,
+        Pattern::CompatibleRange | Pattern::CompatibleMultirange => pattern.instance(&compatible)?,
         Pattern::Widest => common_type(arguments).ok()?,
         Pattern::Innermost => element.innermost().clone(),
         Pattern::Numbered => Type::record(vec![Field::new("x", element), Field::new("n", Type::Int4)]),
@@ -300,32 +313,24 @@ fn result_type(pattern: &Pattern, element: Type, compatible: Type, arguments: &[
 
 /// The one type of `anyelement` and of the elements of `anyarray`.
 fn element_type<'a>(given: impl Iterator<Item = (&'a Pattern, &'a Type)>, casts: Casts) -> Option<Type> {
-    let mut known = Vec::new();
-    for (pattern, of) in given.filter(|(_, of)| **of != Type::Unknown) {
-        match pattern {
-            Pattern::Element | Pattern::NonArray | Pattern::Enum => known.push(of),
-            Pattern::Array => known.push(of.element()?),
-            _ => {}
-        }
-    }
+    let known = elements_of(given, &Pattern::Element)?;
     match known.as_slice() {
         [] => Some(Type::Unknown),
-        [first, others @ ..] if others.iter().all(|other| other == first) => Some((*first).clone()),
-        [Type::Record(_), ..] => common_type(known).ok(),
-        _ if casts == Casts::Lenient => common_type(known).ok(),
+        [first, others @ ..] if others.iter().all(|other| other == first) => Some(first.clone()),
+        [Type::Record(_), ..] => common_type(&known).ok(),
+        _ if casts == Casts::Lenient => common_type(&known).ok(),
         _ => None,
     }
 }
 
 /// The common type of `anycompatible` and of the elements of `anycompatiblearray`.
 fn compatible_type<'a>(given: impl Iterator<Item = (&'a Pattern, &'a Type)>) -> Option<Type> {
-    let mut known = Vec::new();
-    for (pattern, of) in given.filter(|(_, of)| **of != Type::Unknown) {
-        match pattern {
-            Pattern::Compatible | Pattern::CompatibleNonArray => known.push(of),
-            Pattern::CompatibleArray => known.push(of.element()?),
-            _ => {}
-        }
-    }
-    common_type(known).ok().filter(|common| *common != Type::Catalog(CatalogType::Void))
+    let known = elements_of(given, &Pattern::Compatible)?;
+    common_type(&known).ok().filter(|common| *common != Type::Catalog(CatalogType::Void))
+}
+
+/// The element types that the arguments give a family of polymorphic types.
+fn elements_of<'a>(given: impl Iterator<Item = (&'a Pattern, &'a Type)>, family: &Pattern) -> Option<Vec<Type>> {
+    let own = given.filter(|(pattern, of)| **of != Type::Unknown && pattern.family().as_ref() == Some(family));
+    own.map(|(pattern, of)| pattern.element_of(of)).collect()
 }

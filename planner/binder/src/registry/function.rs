@@ -6,6 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use sqlparser::ast;
 
+use meridian_proto::packed::Packed;
+
 use crate::types::DomainType;
 use crate::types::Type;
 
@@ -80,9 +82,13 @@ pub enum Pattern {
     NonArray,
     Enum,
     Array,
+    Range,
+    Multirange,
     Compatible,
     CompatibleNonArray,
     CompatibleArray,
+    CompatibleRange,
+    CompatibleMultirange,
     /// A result of named fields, some of which are polymorphic.
     Row(Vec<(String, Pattern)>),
     Record,
@@ -172,6 +178,10 @@ impl Pattern {
             "anynonarray" => Self::NonArray,
             "anyenum" => Self::Enum,
             "anyarray" => Self::Array,
+            "anyrange" => Self::Range,
+            "anymultirange" => Self::Multirange,
+            "anycompatiblerange" => Self::CompatibleRange,
+            "anycompatiblemultirange" => Self::CompatibleMultirange,
             "anycompatible" => Self::Compatible,
             "anycompatiblenonarray" => Self::CompatibleNonArray,
             "anycompatiblearray" => Self::CompatibleArray,
@@ -184,8 +194,39 @@ impl Pattern {
     pub fn family(&self) -> Option<Self> {
         match self {
             Self::Element | Self::NonArray | Self::Enum | Self::Array => Some(Self::Element),
+            Self::Range | Self::Multirange => Some(Self::Element),
+            Self::CompatibleRange | Self::CompatibleMultirange => Some(Self::Compatible),
             Self::Compatible | Self::CompatibleNonArray | Self::CompatibleArray => Some(Self::Compatible),
             _ => None,
+        }
+    }
+
+    #[must_use]
+    pub fn is_range(&self) -> bool {
+        matches!(self, Self::Range | Self::Multirange | Self::CompatibleRange | Self::CompatibleMultirange)
+    }
+
+    /// The element type that an argument gives the family of this polymorphic type; `None` if it does not fit.
+    #[must_use]
+    pub fn element_of(&self, given: &Type) -> Option<Type> {
+        match self {
+            Self::Array | Self::CompatibleArray => given.element().cloned(),
+            _ if self.is_range() => {
+                range_types().map(|(bound, _)| bound).find(|bound| self.instance(bound).as_ref() == Some(given))
+            }
+            _ => Some(given.clone()),
+        }
+    }
+
+    /// The type that this polymorphic one stands for; `None` if the element type has no ranges.
+    #[must_use]
+    pub fn instance(&self, element: &Type) -> Option<Type> {
+        let multirange = || range_types().find(|(bound, _)| bound == element).map(|(_, multirange)| multirange);
+        match self {
+            Self::Array | Self::CompatibleArray => Some(element.clone().array()),
+            Self::Range | Self::CompatibleRange => multirange()?.range().map(Type::Packed),
+            Self::Multirange | Self::CompatibleMultirange => multirange().map(Type::Packed),
+            _ => Some(element.clone()),
         }
     }
 
@@ -292,4 +333,17 @@ impl Comparison {
             other => other,
         }
     }
+}
+
+/// Each type that has ranges, with its multirange.
+fn range_types() -> impl Iterator<Item = (Type, Packed)> {
+    [
+        (Type::Int4, Packed::Int4Multirange),
+        (Type::Int8, Packed::Int8Multirange),
+        (Type::Numeric, Packed::NumMultirange),
+        (Type::Timestamp, Packed::TsMultirange),
+        (Type::Timestamptz, Packed::TstzMultirange),
+        (Type::Date, Packed::DateMultirange),
+    ]
+    .into_iter()
 }

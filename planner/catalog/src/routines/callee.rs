@@ -123,11 +123,10 @@ fn instantiate(callee: &Callee, places: &[usize], arguments: &[Expr]) -> Result<
         let Some(pattern) = declared.polymorphic() else { return Ok(declared.clone()) };
         let element = places.iter().zip(arguments).find_map(|(place, argument)| {
             let other = callee.types[*place].polymorphic().filter(|other| other.family() == pattern.family())?;
-            if other.element().is_some() { argument.of.element() } else { Some(&argument.of) }
+            other.element_of(&argument.of)
         });
         let unknown = || SqlError::unsupported("only an argument, not a default, can determine a polymorphic type");
-        let element = element.ok_or_else(unknown)?.clone();
-        let actual = if pattern.element().is_some() { element.array() } else { element };
+        let actual = element.and_then(|element| pattern.instance(&element)).ok_or_else(unknown)?;
         match actual.element().filter(|element| element.element().is_some()) {
             Some(inner) => {
                 Err(SqlError::new(UNDEFINED_OBJECT, format!("could not find array type for data type {inner}")))

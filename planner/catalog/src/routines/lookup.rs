@@ -198,13 +198,7 @@ impl StatementCatalog {
             "name" => SqlType::Text,
             "name[]" | "regclass[]" => SqlType::Array(Box::new(SqlType::Text)),
             name if Pattern::polymorphic(name).is_some() => return Ok(Declared::Value(Type::named(name))),
-            name @ ("anyrange"
-            | "anymultirange"
-            | "anycompatiblerange"
-            | "anycompatiblemultirange"
-            | "event_trigger"
-            | "internal"
-            | "cstring") => {
+            name @ ("event_trigger" | "internal" | "cstring") => {
                 return Err(SqlError::unsupported(format!("type {name} is not supported in routines")));
             }
             _ => return self.declared_by_name(text),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::Pattern;
 use meridian_planner_binder::registry::yields;
 use meridian_planner_binder::types::{Enums, Field, Type};
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
@@ -253,7 +254,7 @@ fn check_parameters(parameters: &[Parameter]) -> Result<(), SqlError> {
 }
 
 fn check_pseudo_types(callee: &Callee, catalog: &StatementCatalog) -> Result<(), SqlError> {
-    let mut families = Vec::new();
+    let mut inputs = Vec::new();
     let mut has_variadic = false;
     let all = callee.routine.parameters.iter().zip(&callee.types);
     for (parameter, declared) in all.filter(|(parameter, _)| parameter.is_input() || callee.routine.is_procedure) {
@@ -262,12 +263,16 @@ fn check_pseudo_types(callee: &Callee, catalog: &StatementCatalog) -> Result<(),
         }
         let pattern = pattern_of(declared, parameter.mode, &Enums::default());
         let pattern = pattern.ok_or_else(|| invalid("VARIADIC parameter must be an array"))?;
-        families.extend(pattern.family().filter(|_| parameter.is_input()));
+        inputs.extend(parameter.is_input().then_some(pattern));
     }
     let results = callee.columns().into_iter().map(|(_, result)| result).collect::<Vec<_>>();
-    if results.iter().filter_map(|result| result.polymorphic()?.family()).any(|family| !families.contains(&family)) {
-        return Err(invalid("cannot determine result data type")
-            .with_detail("A polymorphic result needs a polymorphic input of the same family."));
+    let is_determined = |result: Pattern| {
+        inputs.iter().any(|input| input.family() == result.family() && input.is_range() >= result.is_range())
+    };
+    if !results.iter().filter_map(datum::Type::polymorphic).all(is_determined) {
+        return Err(invalid("cannot determine result data type").with_detail(
+            "A polymorphic result needs a polymorphic input of the same family, and a range needs a range.",
+        ));
     }
     // The last release cannot resolve these signatures (R43).
     let is_new = |declared: &datum::Type| {

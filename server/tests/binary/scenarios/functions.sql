@@ -105,7 +105,7 @@ SET ROLE caller; SELECT upto(1); RESET ROLE;
 DROP OWNED BY caller;
 DROP ROLE caller;
 
---! CREATE FUNCTION f(anyrange) RETURNS int RETURN 1;
+--! CREATE FUNCTION f(cstring) RETURNS int RETURN 1;
 --> error 0A000
 --! CREATE FUNCTION f() RETURNS int LANGUAGE plpython3u AS 'return 1';
 --> error 0A000

@@ -65,3 +65,22 @@ CREATE FUNCTION f(VARIADIC int[], int) RETURNS int LANGUAGE sql AS 'SELECT 1';
 --> error 42P13
 DO $$ DECLARE v anyelement; BEGIN END $$;
 --> error 0A000
+
+-- Polymorphic ranges.
+CREATE FUNCTION first_of(r anyrange) RETURNS anyelement LANGUAGE sql AS 'SELECT lower(r)';
+SELECT first_of(int4range(1, 5)), first_of(numrange(1.5, 2)), first_of(daterange('2024-01-01', NULL)) + 1;
+SELECT first_of('[1,2)');
+--> error 42804
+SELECT first_of(1);
+--> error 42883
+CREATE FUNCTION holds(r anyrange, v anyelement) RETURNS boolean LANGUAGE plpgsql AS 'BEGIN RETURN r @> v; END';
+SELECT holds(int8range(1, 5), 2::int8), holds(tsrange('2024-01-01', '2024-02-01'), '2024-03-01');
+SELECT holds(int8range(1, 5), 2);
+--> error 42883
+CREATE FUNCTION hull(m anymultirange) RETURNS anyrange LANGUAGE sql AS 'SELECT range_merge(m)';
+SELECT hull('{[1,2),[5,7)}'::int4multirange), pg_typeof(hull('{}'::nummultirange));
+CREATE FUNCTION ends(r anycompatiblerange, v anycompatible) RETURNS anycompatiblearray LANGUAGE sql AS 'SELECT ARRAY[lower(r), v]';
+SELECT ends(numrange(1.5, 2), 7);
+CREATE FUNCTION spanned(v anyelement) RETURNS anyrange LANGUAGE sql AS 'SELECT NULL';
+--> error 42P13
+DROP FUNCTION hull(anymultirange);
