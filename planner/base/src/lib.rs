@@ -24,10 +24,10 @@ pub mod table_locks;
 pub mod notifications;
 pub mod password;
 pub mod schedule;
+pub mod evaluation;
 pub mod sequences;
 pub mod missing;
 pub mod errors;
-pub mod evaluation;
 pub mod environment;
 pub mod role_memory;
 

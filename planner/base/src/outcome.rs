@@ -138,6 +138,18 @@ impl NoticeQueue {
         Ok(())
     }
 
+    /// A mark for [`Self::roll_back_to`].
+    #[must_use]
+    pub fn mark(&self) -> (usize, usize) {
+        (self.notices.len(), self.raised_bytes)
+    }
+
+    /// Forgets the notices of an attempt that is repeated.
+    pub fn roll_back_to(&mut self, (count, raised_bytes): (usize, usize)) {
+        self.notices.truncate(count);
+        self.raised_bytes = raised_bytes;
+    }
+
     pub fn take(&mut self) -> Vec<Notice> {
         std::mem::take(self).notices
     }

@@ -14,7 +14,7 @@ mod repeatable;
 pub mod side_effects;
 pub mod output;
 pub mod late_values;
-pub mod branches;
+pub mod streamed_calls;
 pub mod session_calls;
 pub mod statement;
 pub mod table_columns;

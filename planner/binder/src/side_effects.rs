@@ -84,6 +84,32 @@ impl StateAccess {
         found
     }
 
+    /// All accesses that change the session's state or depend on `nextval`.
+    #[must_use]
+    pub fn all_within(statement: &Query) -> Vec<Self> {
+        let mut found = Vec::new();
+        visit_with_views(statement, &mut |query| {
+            for access in query.expressions().into_iter().flat_map(Self::within) {
+                found.extend((!access.is_ambient() && !found.contains(&access)).then_some(access));
+            }
+        });
+        found
+    }
+
+    /// Whether a call has an effect that would outlast a rollback, other than that of `nextval`.
+    #[must_use]
+    pub fn is_irreversible(call: &Call) -> bool {
+        call.function.schema.is_none()
+            && call.function.volatility == Volatility::Effects
+            && !matches!(Self::of_call(call), Some(Self::Advance(_) | Self::ReadSequence | Self::Notify | Self::Sleep))
+    }
+
+    /// Whether one of these calls can observe one of the `others`, or the other way round.
+    #[must_use]
+    pub fn interfere_with(own: &[Self], others: &[Self]) -> bool {
+        own.iter().any(|one| others.iter().any(|other| one.affects(other) || other.affects(one)))
+    }
+
     /// A condition on a setting or the clock must still prune beside a routine, which is volatile by default.
     fn affects_clause(&self, other: &Self) -> bool {
         self.affects(other) && !(*self == Self::Anything && other.is_ambient())
@@ -105,14 +131,14 @@ impl StateAccess {
     }
 }
 
-/// Visits a view once, however often it is read.
-fn visit_with_views(statement: &Query, each: &mut dyn FnMut(&Query)) {
+/// Visits a volatile view or part once, however often it is read.
+pub(crate) fn visit_with_views(statement: &Query, each: &mut dyn FnMut(&Query)) {
     let (mut known, mut waiting, mut view) = (HashSet::new(), Vec::new(), None::<Arc<Query>>);
     loop {
         view.as_deref().unwrap_or(statement).visit(&mut |query| {
             each(query);
             for relation in &query.relations {
-                if let Source::View { query, .. } = &relation.source
+                if let Source::View { query, .. } | Source::Part { query: Some(query), .. } = &relation.source
                     && query.volatility >= Volatility::Volatile
                     && known.insert(Arc::as_ptr(query))
                 {

@@ -17,6 +17,7 @@ use meridian_planner_physical::table::MeridianTable;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
+use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
@@ -97,6 +98,7 @@ impl Relations for StatementCatalog {
         if let Some(table) = self.resolve(name) {
             return Facts {
                 key: key_of(&table),
+                indexed: indexed_columns(&table),
                 is_hypertable: table.hypertable().is_some(),
                 ..within(&table.namespace)
             };
@@ -152,6 +154,11 @@ impl Relations for StatementCatalog {
         kernel_of(call, self, environment)
     }
 
+    fn has_visible_effects(&self, routine: &str) -> bool {
+        let host = self.overlay.host.as_ref().and_then(|host| host.downcast_ref::<Arc<dyn Host>>());
+        host.is_some_and(|host| host.has_visible_effects(routine, self))
+    }
+
     fn subplan_runner(&self) -> Option<Arc<dyn SubplanRunner>> {
         Some(Arc::<dyn Host>::clone(self.overlay.host.as_ref()?.downcast_ref()?))
     }
@@ -179,6 +186,14 @@ fn unpopulated(view: &Table) -> Arc<dyn TableProvider> {
 }
 
 /// Positions of the primary key's columns; none if the table has no such key.
+fn indexed_columns(table: &Table) -> Vec<usize> {
+    let indexes = table.constraints.iter().filter(|constraint| match &constraint.kind {
+        ConstraintKind::Key(key) => !key.is_primary,
+        other => matches!(other, ConstraintKind::Index(_)),
+    });
+    indexes.filter_map(|index| table.schema.position_of(*index.columns.first()?)).collect()
+}
+
 fn key_of(table: &Table) -> Vec<usize> {
     let ids = table.primary_key().into_iter().flat_map(|key| &key.columns);
     let place = |id: &_| table.schema.columns.iter().position(|column| column.id == *id);

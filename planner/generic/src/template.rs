@@ -150,6 +150,9 @@ impl Template {
     /// The plan for one statement.
     pub async fn plan(&self, asked: &Asked<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         asked.environment.evaluation.note(self.hazards);
+        if self.hazards.has_effects {
+            asked.environment.evaluation.note_irreversible();
+        }
         let value = |plan_parameter: &PlanParameter| {
             plan_parameter.value(asked.fingerprint, asked.parameters, asked.environment)
         };

@@ -60,6 +60,7 @@ use meridian_planner_syntax::output_names::HIDDEN;
 use self::ctes::CteRows;
 use self::infinities::InfiniteTimes;
 pub(crate) use self::kernels::derive;
+pub(crate) use self::select::calls_routine;
 pub(crate) use self::value::Value;
 use crate::functions::session::SessionInput;
 use crate::generic_plan::GenericPlanBuilder;
@@ -109,8 +110,12 @@ pub(crate) struct Lowering<'a> {
     /// The number of recursive terms around the expression at hand.
     recursion_depth: usize,
     is_lazy: bool,
-    /// Whether the session cannot run the statement a second time.
-    runs_once: bool,
+    /// Whether the session would rather not run the statement a second time.
+    is_cautious: bool,
+    /// Whether the reader acts on each row before it asks for the next, and all calls must keep step with it.
+    pub streams_rows: bool,
+    /// Whether a routine of the statement is known to have side effects. All are volatile by default.
+    has_acting_routine: bool,
     /// Whether a lazy plan would differ in a way that the operators of this one do not show.
     is_speculative: bool,
     /// Whether a lazy plan would compute a value that may overflow for fewer rows.
@@ -188,7 +193,9 @@ impl<'a> Lowering<'a> {
             subquery_depth: 0,
             recursion_depth: 0,
             is_lazy: statement.environment.evaluation.get().is_lazy,
-            runs_once: statement.environment.evaluation.get().runs_once,
+            is_cautious: statement.environment.evaluation.get().is_cautious,
+            streams_rows: false,
+            has_acting_routine: false,
             is_speculative: false,
             may_overflow: false,
             has_effects: false,
@@ -208,6 +215,7 @@ impl<'a> Lowering<'a> {
         SpecialCalls {
             have_policies: self.has_policies,
             are_awaited: self.has_awaited_calls,
+            stream_rows: false,
             need_single_rows: self.has_row_locks || !self.interleaved.is_empty(),
         }
     }

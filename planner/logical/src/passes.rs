@@ -30,6 +30,8 @@ use crate::rules::wide_outputs::without_wide_outputs;
 pub(crate) struct SpecialCalls {
     pub are_awaited: bool,
     pub need_single_rows: bool,
+    /// Whether such rows also leave the plan one by one.
+    pub stream_rows: bool,
     pub have_policies: bool,
 }
 
@@ -52,7 +54,7 @@ pub(crate) fn optimize(plan: LogicalPlan, base: &SessionState, calls: SpecialCal
     check_casts(&plan)?;
     let plan = if calls.have_policies { without_idle_barriers(plan, false)?.data } else { plan };
     let plan = order_unions(project_awaited_keys(with_null_keys(plan, base)?)?)?;
-    let plan = if calls.need_single_rows { split_batches(plan)? } else { plan };
+    let plan = if calls.need_single_rows { split_batches(plan, calls.stream_rows)? } else { plan };
     let plan = halve_long_lists(guard_plan(plan)?)?;
     let plan = interruptible(|| Ok(split_cases_of_plan(plan, base)?))?;
     Ok(limit_equivalences(if calls.are_awaited { obey_conditions(plan)? } else { plan })?)

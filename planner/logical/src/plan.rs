@@ -16,9 +16,9 @@ use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::{Binder, Clause, Given, Parameter, Parameters, Purpose};
 use meridian_planner_binder::catalog::TargetCatalog;
-use meridian_planner_binder::registry::{self, Implementation};
+use meridian_planner_binder::registry::{self, Implementation, Volatility};
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::tree::{Distinct, Node, Order, Query};
+use meridian_planner_binder::tree::{self, Choice, Distinct, Node, Order, Query};
 use meridian_planner_binder::types::Domains;
 use meridian_planner_binder::types::{Enums, Field, Type};
 use meridian_planner_binder::variables::{StatementVariables, VariableScope};
@@ -31,7 +31,7 @@ use crate::expansion::check_size;
 use crate::functions::{session, simplified};
 use crate::generic_plan::GenericPlanBuilder;
 use crate::generic_values::{check_reusable, with_compilable_parameters};
-use crate::lower::{Lowering, Statement};
+use crate::lower::{Lowering, Statement, calls_routine};
 use crate::names::Names;
 use crate::passes::{SpecialCalls, join_subqueries, optimize};
 use crate::relations::Relations;
@@ -208,7 +208,10 @@ impl<'a> Planning<'a> {
 
     fn lowered(&self, query: &Query, purpose: Purpose<'_>) -> Result<Planned, SqlError> {
         let mut lowering = Lowering::new(self.statement());
-        let (plan, columns) = lowering.statement(with_order_of_keys(query).as_ref().unwrap_or(query), purpose)?;
+        let sorted = with_order_of_keys(query);
+        let query = sorted.as_ref().unwrap_or(query);
+        let limited = self.environment.evaluation.get().rows_max.and_then(|count| with_limit_on_calls(query, count));
+        let (plan, columns) = lowering.statement(limited.as_ref().unwrap_or(query), purpose)?;
         Ok(Planned { locks_rows: query.locks_rows, ..self.analyzed(plan, columns, &lowering)? })
     }
 
@@ -224,7 +227,13 @@ impl<'a> Planning<'a> {
         if lowering.has_subqueries {
             plan = join_subqueries(plan, self.base, &self.environment)?;
         }
-        Ok(Planned { plan, columns, locks_rows: false, hazards, calls: lowering.special_calls() })
+        Ok(Planned {
+            plan,
+            columns,
+            locks_rows: false,
+            hazards,
+            calls: SpecialCalls { stream_rows: lowering.streams_rows, ..lowering.special_calls() },
+        })
     }
 
     pub fn optimize(&self, planned: Planned) -> Result<LogicalPlan, SqlError> {
@@ -298,6 +307,20 @@ pub(crate) fn with_order_of_keys(query: &Query) -> Option<Query> {
     };
     let order = keys.iter().map(|key| Order { by: *key, is_descending: false, nulls_first: false }).collect();
     Some(Query { order, ..query.clone() })
+}
+
+/// A query that makes no calls for the rows after the first `count`; `None` if nobody could tell the difference.
+fn with_limit_on_calls(query: &Query, count: usize) -> Option<Query> {
+    let has_one_row = query.relations.is_empty() && query.sets.is_empty();
+    if has_one_row || query.with_ties || query.volatility != Volatility::Effects && !calls_routine(query) {
+        return None;
+    }
+    let count = tree::Expr::new(Node::Constant(ScalarValue::Int64(Some(count.try_into().ok()?))), Type::Int8);
+    let limit = match query.limit.clone() {
+        Some(own) => tree::Expr::new(Node::Choice(Choice::Least, vec![own, count]), Type::Int8),
+        None => count,
+    };
+    Some(Query { limit: Some(limit), ..query.clone() })
 }
 
 fn is_tied_to_statement(query: &Query) -> bool {

@@ -64,6 +64,11 @@ pub trait Relations: Send + Sync {
 
     fn enums(&self) -> Enums;
 
+    /// Whether a routine of this name may write, raise a notice, or call a built-in function with side effects.
+    fn has_visible_effects(&self, _routine: &str) -> bool {
+        false
+    }
+
     /// `None` if the plan belongs to no session, as a cached one does.
     fn subplan_runner(&self) -> Option<Arc<dyn SubplanRunner>> {
         None
@@ -75,6 +80,8 @@ pub struct Facts {
     pub schema: Option<String>,
     /// Positions of the primary key's columns.
     pub key: Vec<usize>,
+    /// Positions of the first column of each other index.
+    pub indexed: Vec<usize>,
     pub is_hypertable: bool,
 }
 

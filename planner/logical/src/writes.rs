@@ -65,10 +65,20 @@ impl Planning<'_> {
     }
 
     pub fn output(&self, rows: &OutputQuery, stored: &StoredRows) -> Result<Planned, SqlError> {
+        self.lower_output(rows, self.lowering_over(stored))
+    }
+
+    /// An optimized plan that makes the calls for a row only when that row is asked for. It must get no exchanges.
+    pub fn streamed_output(&self, rows: &OutputQuery, stored: &StoredRows) -> Result<LogicalPlan, SqlError> {
+        let mut lowering = self.lowering_over(stored);
+        lowering.streams_rows = true;
+        self.optimize(self.lower_output(rows, lowering)?)
+    }
+
+    fn lower_output(&self, rows: &OutputQuery, mut lowering: Lowering<'_>) -> Result<Planned, SqlError> {
         interruptible(|| {
             let sorted =
                 with_order_of_keys(&rows.query).map(|query| OutputQuery { query: query.into(), ..rows.clone() });
-            let mut lowering = self.lowering_over(stored);
             let (plan, columns) = lowering.output_plan(sorted.as_ref().unwrap_or(rows))?;
             self.analyzed(plan, columns, &lowering)
         })

@@ -43,7 +43,7 @@ impl RoutineInterpreter<'_> {
         let runnable = self.runnable(frame, sql)?;
         let [statement @ Statement::Query(_)] = &*runnable.statements else { return self.run(runnable).await };
         let query = NestedStatement { statement, text: &runnable.text, variables: &runnable.variables };
-        let outcome = with_stack(self.executor.execute(query)).await?;
+        let outcome = with_stack(self.executor.execute_first(query, count)).await?;
         self.collect_up_to(outcome, count).await
     }
 

@@ -50,6 +50,9 @@ pub trait StatementExecutor: Send {
 
     fn execute<'a>(&'a mut self, statement: NestedStatement<'a>) -> SqlFuture<'a, Outcome>;
 
+    /// Like [`Self::execute`], for a query of which only `count` rows are read.
+    fn execute_first<'a>(&'a mut self, query: NestedStatement<'a>, count: usize) -> SqlFuture<'a, Outcome>;
+
     /// Returns the cursor's name. [`Self::execute`] fetches from it and closes it.
     fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String>;
 

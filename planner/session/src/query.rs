@@ -1,6 +1,6 @@
 //! SELECT. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
 
-mod lazy;
+pub(crate) mod lazy;
 mod binary_form;
 pub(crate) mod cursors;
 pub(crate) mod columns;
@@ -9,6 +9,7 @@ pub(crate) mod explain;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
@@ -417,6 +418,17 @@ impl Session {
         self.runnable(self.uncut_plan(plan, cancel).await?, cancel)
     }
 
+    /// Like [`Self::physical`]. An exchange would compute rows before they are asked for.
+    pub(crate) async fn physical_without_exchanges(
+        &self,
+        plan: &LogicalPlan,
+        cancel: &CancellationToken,
+    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        let mut state = SessionState::clone(&self.gateway.base);
+        state.config_mut().options_mut().execution.target_partitions = 1;
+        self.runnable(uncut_plan_in(&state, plan, cancel).await?, cancel)
+    }
+
     /// Makes a plan of [`Self::uncut_plan`] ready to run.
     pub(crate) fn runnable(
         &self,
@@ -439,11 +451,7 @@ impl Session {
         plan: &LogicalPlan,
         cancel: &CancellationToken,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        if has_join(plan)? {
-            cancellable(cancel, survey_tables(plan)).await?;
-        }
-        let base = &self.gateway.base;
-        cancellable(cancel, base.query_planner().create_physical_plan(plan, &**base)).await
+        uncut_plan_in(&self.gateway.base, plan, cancel).await
     }
 
     /// Evaluates the arguments of `EXECUTE name(...)`.
@@ -473,6 +481,17 @@ impl Session {
         self.check_unclaimed(&catalog.view)?;
         self.all_rows(plan, cancel).await
     }
+}
+
+async fn uncut_plan_in(
+    state: &SessionState,
+    plan: &LogicalPlan,
+    cancel: &CancellationToken,
+) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+    if has_join(plan)? {
+        cancellable(cancel, survey_tables(plan)).await?;
+    }
+    cancellable(cancel, state.query_planner().create_physical_plan(plan, state)).await
 }
 
 /// The types of a query's parameters and columns.

@@ -101,6 +101,8 @@ pub struct Session {
     /// Start of the running statement in microseconds. It lasts over all its attempts.
     pub(crate) ticket: u64,
     pub(crate) evaluation: SharedEvaluation,
+    /// Number of rows that a routine will read of its next query.
+    pub(crate) rows_wanted: Option<usize>,
     /// Whether the last ON CONFLICT has met no stored row. The next one is then tried as a plain insert.
     pub(crate) has_free_upsert_keys: bool,
     pub(crate) code: Code,
@@ -166,6 +168,7 @@ impl Session {
             privileged_reads: Arc::default(),
             ticket: 0,
             evaluation: SharedEvaluation::default(),
+            rows_wanted: None,
             has_free_upsert_keys: false,
             actor: Mutex::default(),
         }

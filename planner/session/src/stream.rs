@@ -66,6 +66,16 @@ pub(crate) fn start(
     Ok(with_cancel(rows, cancel.clone()))
 }
 
+/// Like [`start`], but nothing of the plan runs ahead of its reader.
+pub(crate) fn start_on_demand(
+    plan: Arc<dyn ExecutionPlan>,
+    gateway: &GatewayContext,
+    cancel: &CancellationToken,
+) -> Result<RowStream, SqlError> {
+    let tasks = gateway.tasks_for(texts_of(plan.as_ref()));
+    Ok(with_cancel(execute_stream(plan, tasks)?.map_err(SqlError::from).boxed(), cancel.clone()))
+}
+
 fn run(plan: Arc<dyn ExecutionPlan>, gateway: &GatewayContext, texts: Texts) -> Result<RowStream, SqlError> {
     let tasks = gateway.tasks_for(texts);
     Ok(if heavy::is_heavy(plan.as_ref()) {

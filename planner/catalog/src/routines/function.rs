@@ -37,6 +37,9 @@ pub trait Host: SubplanRunner {
     /// Notes that the statement's plan has a function that may write.
     fn expect_writes(&self);
 
+    /// See [`Relations::has_visible_effects`].
+    fn has_visible_effects(&self, routine: &str, catalog: &StatementCatalog) -> bool;
+
     /// Makes the calls in their order, and blocks the thread meanwhile.
     fn call(
         &self,

@@ -7,6 +7,7 @@ use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use meridian_hyperfunctions::crate_pattern;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_binder::registry::{Absent, Comparison, Implementation, Kind, Pattern, Special, Volatility};
+use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, Call, Node};
 use meridian_planner_binder::types::Type;
 use meridian_planner_syntax::calls::hidden_name;
@@ -67,6 +68,9 @@ impl Lowering<'_> {
         let function = &call.function;
         self.has_effects |=
             function.volatility == Volatility::Effects || matches!(function.implementation, Implementation::Routine(_));
+        if StateAccess::is_irreversible(call) {
+            self.statement.environment.evaluation.note_irreversible();
+        }
         let whole = if function.returns_set { result.clone().array() } else { result.clone() };
         self.align_polymorphic(call, &mut values)?;
         let value = match &function.implementation {

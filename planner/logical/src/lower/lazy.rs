@@ -1,7 +1,7 @@
 //! Lazy plans, for a statement whose ordinary plan has failed on a value. They evaluate a partial function as late as
 //! PostgreSQL does. Their subqueries are in `subplans`, and the columns of their views in `pull_up`.
 //!
-//! A statement that cannot run twice gets a cautious plan at once. That plan is lazy only around partial functions.
+//! A statement with side effects may be unable to run twice, and gets a cautious plan at once. That plan is lazy only around partial functions.
 
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -48,9 +48,9 @@ impl Lowering<'_> {
         })
     }
 
-    /// Whether no later plan can make up for an error that this one raises on an excluded row.
+    /// Whether there may be no later plan to make up for an error that this one raises on an excluded row.
     pub(super) fn is_last_attempt(&self) -> bool {
-        self.is_lazy || self.runs_once || self.has_effects
+        self.is_lazy || self.is_cautious || self.has_effects
     }
 
     /// Whether the partial terms of a join's condition wait for the joined rows.
@@ -64,7 +64,7 @@ impl Lowering<'_> {
 
     /// Takes out the terms of WHERE that may fail on the rows which PostgreSQL's index scan would never reach.
     pub(super) fn postpone_terms(&mut self, query: &Query, terms: &mut Vec<Expr>) {
-        if !follows_index(query) || is_correlated(query) && !self.is_lazy {
+        if !self.follows_index(query) || is_correlated(query) && !self.is_lazy {
             return;
         }
         self.is_speculative |= terms.iter().any(is_partial);
@@ -73,6 +73,24 @@ impl Lowering<'_> {
         if self.is_lazy {
             self.frame().terms_after_sort = terms.extract_if(.., |term| is_fallible(term)).collect();
         }
+    }
+
+    /// Whether a query asks for the first rows of one table, by a column of an index or of a hypertable.
+    fn follows_index(&self, query: &Query) -> bool {
+        let ([relation], Some(first), Some(_)) = (query.relations.as_slice(), query.order.first(), &query.limit) else {
+            return false;
+        };
+        let (Source::Table { table, .. }, Node::Column(key)) = (&relation.source, &query.targets[first.by].node) else {
+            return false;
+        };
+        (table.is_hypertable
+            || table.key.contains(&key.position)
+            || self.catalog().facts(&table.name).indexed.contains(&key.position))
+            && query.groups.is_none()
+            && query.distinct.is_none()
+            && query.windows.is_empty()
+            && query.sets.is_empty()
+            && query.order.iter().all(|order| matches!(query.targets[order.by].node, Node::Column(_)))
     }
 
     /// Keeps the joins of a later branch of a union from running before a limit has asked for their rows.
@@ -129,20 +147,4 @@ pub(super) fn take_late_terms(terms: &mut Vec<Expr>) -> Vec<Expr> {
 /// A filter that no rule moves into the plan.
 pub(super) fn filter_late(plan: LogicalPlan, terms: Vec<Expr>) -> Result<LogicalPlan> {
     if terms.is_empty() { Ok(plan) } else { filtered(SecurityBarrier::above(plan), joined(terms, Operator::And)) }
-}
-
-/// Whether a query asks for the first rows of one table, by a column of its primary key or of a hypertable.
-fn follows_index(query: &Query) -> bool {
-    let ([relation], Some(first), Some(_)) = (query.relations.as_slice(), query.order.first(), &query.limit) else {
-        return false;
-    };
-    let (Source::Table { table, .. }, Node::Column(key)) = (&relation.source, &query.targets[first.by].node) else {
-        return false;
-    };
-    (table.is_hypertable || table.key.contains(&key.position))
-        && query.groups.is_none()
-        && query.distinct.is_none()
-        && query.windows.is_empty()
-        && query.sets.is_empty()
-        && query.order.iter().all(|order| matches!(query.targets[order.by].node, Node::Column(_)))
 }

@@ -9,7 +9,6 @@ use datafusion::logical_expr::{
 };
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{Implementation, Volatility};
-use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, Distinct, Node, Order, Query};
 use meridian_planner_binder::types::Type;
 
@@ -40,7 +39,7 @@ impl Lowering<'_> {
 
     pub(super) fn query_in(&mut self, frame: Frame, query: &Query, keeps_keys: bool) -> Result<(Rows, Vec<SortExpr>)> {
         if self.frames.is_empty() && query.volatility == Volatility::Effects {
-            self.interleaved = StateAccess::across_clauses(query);
+            self.find_interleaved_calls(query);
         }
         if self.frames.is_empty() {
             self.has_effects |= query.volatility == Volatility::Effects || calls_routine(query);
@@ -350,7 +349,7 @@ impl Lowering<'_> {
     }
 }
 
-fn calls_routine(query: &Query) -> bool {
+pub(crate) fn calls_routine(query: &Query) -> bool {
     query.any(&mut |part, _| matches!(&part.node, Node::Call(call) if matches!(call.function.implementation, Implementation::Routine(_))))
 }
 

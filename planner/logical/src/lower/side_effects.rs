@@ -11,6 +11,18 @@ use super::value::joined;
 use super::{Lowering, Result, Value};
 
 impl Lowering<'_> {
+    /// Decides which calls of a whole statement get one row at a time.
+    pub(super) fn find_interleaved_calls(&mut self, statement: &Query) {
+        self.interleaved = StateAccess::across_clauses(statement);
+        if self.streams_rows {
+            self.interleaved.extend(StateAccess::all_within(statement));
+        }
+        if self.interleaved.contains(&StateAccess::Anything) {
+            let acts = |routine: &String| self.statement.relations.has_visible_effects(routine);
+            self.has_acting_routine = self.streams_rows || statement.all_volatile_routines().iter().any(acts);
+        }
+    }
+
     /// Computes the targets whose calls interfere. Their `values` then read a column of the returned plan.
     pub(super) fn order_effects(
         &mut self,
@@ -68,7 +80,7 @@ impl Lowering<'_> {
 
     /// Routines are volatile by default, so their calls alone are not worth a subplan for each row.
     pub(super) fn has_interleaved_state(&self) -> bool {
-        self.interleaved.iter().any(|access| *access != StateAccess::Anything)
+        self.has_acting_routine || self.interleaved.iter().any(|access| *access != StateAccess::Anything)
     }
 
     /// Marks the value of a call that must keep step with other operators.

@@ -19,7 +19,7 @@ use super::sorted_inputs::with_deferred_errors;
 use crate::functions::closure::needs_single_rows;
 use crate::serial::{Batching, Serial, SerialExec};
 
-pub(crate) fn split_batches(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(crate) fn split_batches(plan: LogicalPlan, returns_single_rows: bool) -> Result<LogicalPlan> {
     let split = plan.transform_up(|node| match node {
         LogicalPlan::Filter(filter) if needs_single_rows(&filter.predicate) => {
             split_filter(filter).map(Transformed::yes)
@@ -27,10 +27,13 @@ pub(crate) fn split_batches(plan: LogicalPlan) -> Result<LogicalPlan> {
         LogicalPlan::Projection(ref list) if list.expr.iter().any(needs_single_rows) => {
             node.map_children(|input| Ok(Transformed::yes(single_rows(input))))
         }
+        node if batching_of(&node) == Some(Batching::Unchanged) && node.inputs().into_iter().any(has_single_rows) => {
+            Ok(Transformed::yes(single_rows(node)))
+        }
         node if is_streaming(&node) => Ok(Transformed::no(node)),
         node => node.map_children(|input| Ok(Transformed::yes(gathered(input)))),
     });
-    split.data().map(gathered)
+    split.data().map(|plan| if returns_single_rows { plan } else { gathered(plan) })
 }
 
 /// Terms that need not wait for a volatile one still filter whole batches, on the shards.
@@ -62,8 +65,12 @@ fn has_single_rows(mut plan: &LogicalPlan) -> bool {
     while is_streaming(plan) {
         plan = plan.inputs()[0];
     }
-    let LogicalPlan::Extension(extension) = plan else { return false };
-    extension.node.as_any().downcast_ref::<Serial>().is_some_and(|serial| serial.batching == Batching::SingleRows)
+    batching_of(plan) == Some(Batching::SingleRows)
+}
+
+fn batching_of(plan: &LogicalPlan) -> Option<Batching> {
+    let LogicalPlan::Extension(extension) = plan else { return None };
+    extension.node.as_any().downcast_ref::<Serial>().map(|serial| serial.batching)
 }
 
 fn is_streaming(plan: &LogicalPlan) -> bool {

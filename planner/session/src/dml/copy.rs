@@ -111,7 +111,7 @@ impl WriteExecutor<'_> {
             .flat_map(|condition| &condition.called)
             .any(|name| self.session.reads_table(RowCode::Routine(name), table, catalog));
         let maker = RowMaker::new(Arc::clone(table), given, &planning)?.with_condition(condition);
-        let reads_table = condition_reads || self.defaults_read(&maker, catalog);
+        let reads_table = condition_reads || self.defaults_read(&maker, catalog) || self.maker_writes(&maker, catalog);
         Ok((maker, reads_table))
     }
 
@@ -148,7 +148,8 @@ impl WriteExecutor<'_> {
             let condition = CopyCondition::try_new(statement, &writer.table, &planning)?;
             let maker =
                 RowMaker::new(Arc::clone(&writer.table), maker.given.clone(), &planning)?.with_condition(condition);
-            let row = self.for_triggers(maker, TriggerEvent::Insert).complete(batch.slice(index, 1).columns(), 1)?;
+            let maker = self.for_triggers(maker, TriggerEvent::Insert);
+            let row = self.with_writes(|_| maker.complete(batch.slice(index, 1).columns(), 1)).await?;
             Box::pin(self.store_row(writer, row)).await?;
         }
         Ok(())

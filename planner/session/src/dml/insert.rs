@@ -52,7 +52,7 @@ impl WriteExecutor<'_> {
             BoundSource::Values(values, groups) => {
                 let maker = self.maker_for(&writer, &insert.given, context)?;
                 if values.rows > 1 && self.reads_earlier_rows(insert, &maker, context)
-                    || self.results_read(insert.as_ref().into(), context)
+                    || self.has_acting_clause(insert, &maker, context)
                 {
                     Box::pin(self.insert_values_singly(&mut writer, maker, values, insert, context)).await?;
                     return self.finish_insert(&mut writer, insert, context).await;
@@ -167,7 +167,7 @@ impl WriteExecutor<'_> {
     ) -> Result<(), SqlError> {
         let Some(rows) = insert.source.query() else { return Ok(()) };
         let maker = self.maker_for(writer, &insert.given, context)?;
-        if self.reads_earlier_rows(insert, &maker, context) || self.results_read(insert.into(), context) {
+        if self.reads_earlier_rows(insert, &maker, context) || self.has_acting_clause(insert, &maker, context) {
             return Box::pin(self.insert_query_singly(writer, maker, rows, insert, context)).await;
         }
         let plan = self.plan_source(rows, context).await?;

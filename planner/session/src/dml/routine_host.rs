@@ -40,6 +40,9 @@ pub(crate) trait RoutineHost {
         cancel: &'a CancellationToken,
     ) -> BoxFuture<'a, Result<RowStream, SqlError>>;
 
+    /// The next batch of a plan whose functions may write, and the rest of its rows.
+    fn next_batch(&mut self, rows: RowStream) -> BoxFuture<'_, Result<Option<(RecordBatch, RowStream)>, SqlError>>;
+
     /// Lets the statement's functions write until [`Self::reclaim_transaction`].
     fn lend_transaction(&mut self) -> Option<Self::Loan>;
 
@@ -58,6 +61,17 @@ pub(crate) trait RoutineHost {
 
     /// Whether volatile code names a table, also through other routines, views and triggers, or has dynamic SQL.
     fn reads_table(&self, code: RowCode<'_>, table: &Table, catalog: &StatementCatalog) -> bool;
+
+    fn effects_of(&self, code: RowCode<'_>, catalog: &StatementCatalog) -> CodeEffects;
+}
+
+/// The side effects that volatile code may have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CodeEffects {
+    None,
+    /// Notices, or calls of built-in functions such as `nextval`.
+    Other,
+    Writes,
 }
 
 /// Code that runs for each row of a write.

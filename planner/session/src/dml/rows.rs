@@ -61,6 +61,8 @@ pub(crate) struct RowMaker {
     is_draft: bool,
     /// Whether a default can observe the side effects of another, so that they are evaluated row by row.
     defaults_interfere: bool,
+    /// The session's state that the defaults read or change.
+    pub accesses: Arc<[StateAccess]>,
     /// Whether a default or a check is compiled for one statement only.
     pub is_tied_to_statement: bool,
 }
@@ -114,6 +116,7 @@ impl RowMaker {
             format,
             is_draft: false,
             defaults_interfere: StateAccess::interfere(&accesses),
+            accesses: accesses.into(),
             is_tied_to_statement: planning.is_tied_to_statement(),
         })
     }
@@ -148,6 +151,7 @@ impl RowMaker {
             inner_enums: self.inner_enums.clone(),
             schema: Arc::clone(&self.schema),
             format: Arc::clone(&environment.format),
+            accesses: Arc::clone(&self.accesses),
             ..*self
         })
     }

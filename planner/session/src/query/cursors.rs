@@ -28,6 +28,7 @@ use self::locked::RowVersion;
 pub(crate) use self::locked::{CursorLocks, LockedRows};
 use self::rows::CursorRows;
 use super::PlannedQuery;
+use super::lazy::or_lazy;
 use crate::session::Session;
 use crate::stream::{cancellable, forwarding, start};
 
@@ -42,7 +43,7 @@ pub(crate) struct WeakCursors(Weak<CursorTable>);
 #[derive(Default)]
 struct CursorTable {
     by_name: std::sync::Mutex<HashMap<String, SqlCursor>>,
-    /// Number of cursors declared so far, and of changes through them.
+    /// Number of cursors declared so far, and of their moves and the changes through them.
     declared: Arc<AtomicU64>,
     unnamed_count: Arc<AtomicU64>,
     /// The caller's cursors, in a session that only reads for a function.
@@ -59,6 +60,8 @@ struct SqlCursor {
     /// Whether a FOR loop needs the cursor, also after the transaction has ended.
     is_pinned: bool,
     number: u64,
+    /// The mark after the last FETCH or MOVE.
+    moved: Arc<AtomicU64>,
     rows: Arc<Mutex<CursorRows>>,
     /// `None` without FOR UPDATE or FOR SHARE, and once the locks have ended.
     locked: Option<Arc<LockedRows>>,
@@ -107,6 +110,12 @@ impl Cursors {
             cursor.versions.retain(|version| version.number <= mark);
             cursor.number <= mark
         });
+    }
+
+    /// Whether a cursor that is older than a mark has moved since. No rollback undoes that.
+    pub(crate) fn have_moved_since(&self, mark: u64) -> bool {
+        self.by_name().values().any(|cursor| cursor.number <= mark && cursor.moved.load(Ordering::Relaxed) > mark)
+            || self.0.outer.as_ref().is_some_and(|outer| outer.have_moved_since(mark))
     }
 
     /// Reads all rows of cursors that outlive the transaction, since their snapshot ends with it.
@@ -210,6 +219,7 @@ impl Cursors {
             is_committed: false,
             is_pinned: false,
             number,
+            moved: Arc::default(),
             rows,
             locked: None,
             versions: Vec::new(),
@@ -271,6 +281,14 @@ impl Session {
         if planned.as_ref().is_ok_and(|planned| !planned.locks_rows) && self.turns_to_cursor_plan() {
             planned = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
         }
+        let hazards =
+            planned.as_ref().ok().filter(|planned| !planned.locks_rows).and_then(|_| self.turns_to_reserve_plan());
+        let mut reserve = None;
+        if let Some(hazards) = hazards {
+            // A query that only the ordinary plan can express does without a reserve.
+            let lazy = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
+            reserve = lazy.ok().map(|lazy| (hazards, lazy.plan));
+        }
         self.code.attach_host();
         let PlannedQuery { columns, plan, locks_rows, .. } = planned?;
         let (columns, schema, source, locked) = if locks_rows {
@@ -282,7 +300,12 @@ impl Session {
                 other => return Ok(other),
             }
         } else {
-            (columns, plan.schema(), start(plan, &self.gateway, &stop)?, None)
+            let (schema, mut rows) = (plan.schema(), start(plan, &self.gateway, &stop)?);
+            if let Some((hazards, lazy)) = reserve {
+                let (gateway, stop) = (Arc::clone(&self.gateway), stop.clone());
+                rows = or_lazy(rows, hazards, move || start(lazy, &gateway, &stop));
+            }
+            (columns, schema, rows, None)
         };
         let mut rows = CursorRows::new(source, stop, *scrolls, &self.gateway.runtime.memory_pool);
         let is_committed = self.transaction.is_none();
@@ -309,7 +332,8 @@ impl Session {
         moves: bool,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let SqlCursor { columns, schema, rows, .. } = self.cursors.find(name)?;
+        let SqlCursor { columns, schema, rows, moved, .. } = self.cursors.find(name)?;
+        moved.store(self.cursors.0.declared.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
         if moves {
             let passed = cancellable(cancel, pass(rows, direction)).await?;
             return Ok(Outcome::Done { tag: format!("MOVE {passed}") });

@@ -132,6 +132,15 @@ impl StatementExecutor for RoutineExecutor<'_> {
         })
     }
 
+    fn execute_first<'a>(&'a mut self, query: NestedStatement<'a>, count: usize) -> SqlFuture<'a, Outcome> {
+        Box::pin(async move {
+            self.session.rows_wanted = Some(count);
+            let outcome = self.run_nested(query).await;
+            self.session.rows_wanted = None;
+            outcome
+        })
+    }
+
     fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String> {
         Box::pin(async move {
             let name = self.session.cursors.free_name(options.name)?;
@@ -252,6 +261,7 @@ impl<'s> RoutineExecutor<'s> {
         check_nested(statement, session.is_reader())?;
         if !changes_rows(statement) && !matches!(statement, Statement::Query(_) | Statement::LockingQuery(_)) {
             session.code.cache.invalidate();
+            session.evaluation.note_irreversible();
         }
         // A trigger's statements must see the rows that the firing statement has sent.
         let without_run = session.transaction.as_mut().filter(|open| open.inserts().run.is_none());
@@ -331,7 +341,7 @@ pub(super) fn check_nested(statement: &Statement, is_reader: bool) -> Result<(),
                 Err(SqlError::unsupported("COPY without a URL, DECLARE and DISCARD ALL are not supported in routines"))
             }
             _ if is_reader => Err(SqlError::unsupported("this call of a function may only read").with_hint(
-                "A function that writes must be VOLATILE. It cannot write from a default, a constraint, RETURNING, ON CONFLICT or a cursor.",
+                "A function that writes must be VOLATILE. It cannot write from ON CONFLICT, a policy or the cursor of a DECLARE statement.",
             )),
             _ => Ok(()),
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use arrow::array::RecordBatch;
 use datafusion::physical_plan::ExecutionPlan;
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
@@ -14,8 +15,8 @@ use meridian_proto::object::Trigger;
 use tokio_util::sync::CancellationToken;
 
 use super::host::Loan;
-use super::reach::{may_reach, reads_table};
-use crate::dml::routine_host::{CodeContext, RoutineHost, RowCode, TriggerCall, TriggerRows};
+use super::reach::{effects_of, may_reach, reads_table};
+use crate::dml::routine_host::{CodeContext, CodeEffects, RoutineHost, RowCode, TriggerCall, TriggerRows};
 use crate::dml::write_state::WriteState;
 use crate::session::Session;
 
@@ -59,6 +60,10 @@ impl RoutineHost for Session {
         Box::pin(self.start_plan(plan, changed, cancel))
     }
 
+    fn next_batch(&mut self, rows: RowStream) -> BoxFuture<'_, Result<Option<(RecordBatch, RowStream)>, SqlError>> {
+        Box::pin(self.next_lent(rows))
+    }
+
     fn lend_transaction(&mut self) -> Option<Loan> {
         self.lend(None)
     }
@@ -88,5 +93,10 @@ impl RoutineHost for Session {
     fn reads_table(&self, code: RowCode<'_>, table: &Table, catalog: &StatementCatalog) -> bool {
         // The rewrite of a table by DDL has no earlier rows to show.
         self.code.running.may_fire && self.code.level.node.is_none() && reads_table(code, table, catalog)
+    }
+
+    fn effects_of(&self, code: RowCode<'_>, catalog: &StatementCatalog) -> CodeEffects {
+        let has_own_transaction = self.code.running.may_fire && self.code.level.node.is_none();
+        if has_own_transaction { effects_of(code, catalog) } else { CodeEffects::None }
     }
 }

@@ -29,7 +29,9 @@ use tokio::task::{JoinSet, block_in_place};
 use tokio_util::sync::CancellationToken;
 
 use super::executor::RoutineExecutor;
+use super::reach::effects_of;
 use super::state::{Borrower, Caller, Code, SessionHost};
+use crate::dml::routine_host::{CodeEffects, RowCode};
 use crate::query::cursors::Cursors;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
@@ -51,6 +53,10 @@ impl fmt::Debug for SessionHost {
 impl Host for SessionHost {
     fn expect_writes(&self) {
         self.expects_writes.store(true, Ordering::Relaxed);
+    }
+
+    fn has_visible_effects(&self, routine: &str, catalog: &StatementCatalog) -> bool {
+        effects_of(RowCode::Routine(routine), catalog) != CodeEffects::None
     }
 
     fn call(
@@ -120,7 +126,7 @@ impl SessionHost {
         let mut session =
             Session::with_settings(Arc::clone(&self.gateway), user, database, Arc::clone(&environment.settings));
         session.code = Code::new(&self.gateway, &cursors);
-        session.cursors = cursors;
+        (session.cursors, session.evaluation) = (cursors, environment.evaluation.nested());
         (session.pid, session.notices, session.code.level) =
             (environment.pid, Arc::clone(&environment.notices), caller.level);
         session.code.host.caller().cancel = caller.cancel;
@@ -166,13 +172,24 @@ impl Session {
         }));
         let collected = task.join_next().await.and_then(Result::ok);
         self.take_back(Some(loan)).await;
-        let (batches, memory) =
-            collected.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the task of a statement ended"))??;
+        let (batches, memory) = collected.ok_or_else(task_ended)??;
         let release = move |batch: RecordBatch| {
             memory.shrink(batch_bytes(&batch));
             Ok(batch)
         };
         Ok(stream::iter(batches).map(release).boxed())
+    }
+
+    /// The next batch of a plan, whose functions get the transaction meanwhile, and the rest of its rows.
+    pub(super) async fn next_lent(
+        &mut self,
+        mut rows: RowStream,
+    ) -> Result<Option<(RecordBatch, RowStream)>, SqlError> {
+        let (loan, mut task) = (self.lend(None), JoinSet::new());
+        task.spawn(inherit_account(async move { Ok(rows.try_next().await?.map(|batch| (batch, rows))) }));
+        let next = task.join_next().await.and_then(Result::ok);
+        self.take_back(loan).await;
+        next.ok_or_else(task_ended)?
     }
 
     fn lend_if_needed(&mut self, changed: Option<TableId>) -> Option<Loan> {
@@ -220,6 +237,10 @@ impl Session {
     pub(super) fn code_memory(&self) -> MemoryReservation {
         MemoryConsumer::new("rows of a routine").register(&self.gateway.runtime.memory_pool)
     }
+}
+
+fn task_ended() -> SqlError {
+    SqlError::new(INTERNAL_ERROR, "the task of a statement ended")
 }
 
 /// Reads all rows, within the memory of statements.

@@ -1,18 +1,19 @@
-//! Decides whether code can reach a table. The answer is no only where each of its statements is known, and names
+//! Decides whether code can reach a table, or has side effects. The answer is no only where each of its statements is known, and names
 //! nothing but other relations that lead nowhere else.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 
+use meridian_planner_binder::registry::{self, Volatility};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_plpgsql::cache::RoutineBody;
 use meridian_planner_syntax::routines::program::Sql;
-use meridian_planner_syntax::routines::reach::{Reach, statements_of};
+use meridian_planner_syntax::routines::reach::{Reach, raises_notices, statements_of};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::object::{ObjectKind, Trigger};
 
-use crate::dml::routine_host::RowCode;
+use crate::dml::routine_host::{CodeEffects, RowCode};
 use crate::dml::table_keys::referring;
 
 /// Whether a trigger or its condition may read or write a table.
@@ -29,12 +30,7 @@ pub(super) fn may_reach(trigger: &Trigger, table: &Table, catalog: &StatementCat
 
 /// Unlike [`may_reach`], this follows calls and views, and does not count the checks and actions of foreign keys.
 pub(super) fn reads_table(code: RowCode<'_>, table: &Table, catalog: &StatementCatalog) -> bool {
-    let mut open = match code {
-        RowCode::Trigger(trigger) => vec![trigger.function],
-        RowCode::Routine(name) => routines_named(name, catalog),
-        RowCode::Expression(text) => objects_of(&Sql::expression(text).text, table, catalog).unwrap_or_default(),
-    };
-    open.retain(|oid| catalog.callee_by_oid(*oid).is_ok_and(|callee| callee.routine.stability.is_none()));
+    let mut open = volatile_routines(code, catalog);
     let mut seen: HashSet<u32> = open.iter().copied().collect();
     while let Some(oid) = open.pop() {
         let Some(texts) = statements_in(oid, catalog) else { return true };
@@ -44,6 +40,48 @@ pub(super) fn reads_table(code: RowCode<'_>, table: &Table, catalog: &StatementC
         }
     }
     false
+}
+
+/// The strongest effect that volatile code may have, also through other routines and views.
+pub(super) fn effects_of(code: RowCode<'_>, catalog: &StatementCatalog) -> CodeEffects {
+    let open = RefCell::new(volatile_routines(code, catalog));
+    let (mut seen, has_others) = (HashSet::new(), Cell::new(false));
+    let note_call = |name: &str| {
+        let is_built_in_effect = registry::find(name).iter().any(|function| function.volatility == Volatility::Effects);
+        has_others.set(has_others.get() || is_built_in_effect);
+        open.borrow_mut().extend(routines_named(name, catalog));
+        false
+    };
+    while let Some(oid) = { open.borrow_mut().pop() } {
+        if !seen.insert(oid) {
+            continue;
+        }
+        let Some(texts) = statements_in(oid, catalog) else { return CodeEffects::Writes };
+        for text in texts {
+            let Some(reach) = Reach::of(&text, &note_call).filter(|reach| !reach.writes) else {
+                return CodeEffects::Writes;
+            };
+            open.borrow_mut().extend(views_of(&reach, catalog));
+        }
+        let body = catalog.callee_by_oid(oid).and_then(|callee| RoutineBody::parse(&callee.routine));
+        has_others.set(
+            has_others.get() || matches!(body, Ok(RoutineBody::Program(program)) if raises_notices(&program.block)),
+        );
+    }
+    if has_others.get() { CodeEffects::Other } else { CodeEffects::None }
+}
+
+/// The OIDs of the volatile routines that code calls itself.
+fn volatile_routines(code: RowCode<'_>, catalog: &StatementCatalog) -> Vec<u32> {
+    let mut called = match code {
+        RowCode::Trigger(trigger) => vec![trigger.function],
+        RowCode::Routine(name) => routines_named(name, catalog),
+        RowCode::Expression(text) => {
+            with_calls(&Sql::expression(text).text, catalog).map(|(_, called)| called).unwrap_or_default()
+        }
+    };
+    called.retain(|oid| catalog.callee_by_oid(*oid).is_ok_and(|callee| callee.routine.stability.is_none()));
+    called
 }
 
 /// The statements of a view or a routine; `None` if they are not all known.
@@ -62,19 +100,28 @@ fn statements_in(oid: u32, catalog: &StatementCatalog) -> Option<Vec<String>> {
 
 /// The OIDs of the views and routines that a statement runs; `None` if it may use the table itself.
 fn objects_of(text: &str, table: &Table, catalog: &StatementCatalog) -> Option<Vec<u32>> {
+    let (reach, called) = with_calls(text, catalog).filter(|(reach, _)| !reach.names.contains(&table.name))?;
+    let is_written = |id| reach.writes && catalog.table(id).is_some_and(|written| reach.names.contains(&written.name));
+    let fired =
+        catalog.triggers().filter(|(_, trigger)| is_written(trigger.table)).map(|(_, trigger)| trigger.function);
+    Some(views_of(&reach, catalog).into_iter().chain(fired).chain(called).collect())
+}
+
+/// The relations of a statement, and the OIDs of the routines that it calls.
+fn with_calls(text: &str, catalog: &StatementCatalog) -> Option<(Reach, Vec<u32>)> {
     let called = RefCell::new(Vec::new());
     let note_call = |name: &str| {
         called.borrow_mut().extend(routines_named(name, catalog));
         false
     };
-    let reach = Reach::of(text, &note_call).filter(|reach| !reach.names.contains(&table.name))?;
+    Some((Reach::of(text, &note_call)?, called.take()))
+}
+
+fn views_of(reach: &Reach, catalog: &StatementCatalog) -> Vec<u32> {
     let objects = catalog.overlay.objects_of(&catalog.view);
     let views =
         objects.filter(|object| matches!(object.kind, ObjectKind::View(_)) && reach.names.contains(&object.name));
-    let is_written = |id| reach.writes && catalog.table(id).is_some_and(|written| reach.names.contains(&written.name));
-    let fired =
-        catalog.triggers().filter(|(_, trigger)| is_written(trigger.table)).map(|(_, trigger)| trigger.function);
-    Some(views.map(|view| view.oid).chain(fired).chain(called.take()).collect())
+    views.map(|view| view.oid).collect()
 }
 
 fn routines_named(name: &str, catalog: &StatementCatalog) -> Vec<u32> {

@@ -254,7 +254,7 @@ impl Session {
     /// Gives the running statement a transaction, which its code shares.
     pub(super) fn share_transaction(&mut self) {
         self.code.running.has_run_code = true;
-        self.evaluation.forbid_second_attempt();
+        self.evaluation.make_cautious();
         if self.transaction.is_none() {
             let named = self.named.clone();
             self.open(Extent::Message);

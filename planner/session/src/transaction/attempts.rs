@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::open::{Extent, OpenTransaction};
+use crate::query::lazy::EffectMark;
 use crate::session::Session;
 use crate::stream::cancellable;
 
@@ -51,18 +52,21 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
+        let rows_max = self.rows_wanted.take();
         self.check_workspaces()?;
         if let Some(outcome) = self.dml().continue_run(statement, parameters, cancel).await? {
             return Ok(outcome);
         }
         let ticket = clock_us().unsigned_abs();
         let outer_evaluation = self.evaluation.get();
-        self.evaluation.set(EvaluationState::default());
+        let effects = self.mark_effects();
+        let earlier_irreversible_count = effects.effects.irreversible_count;
+        self.evaluation.set(EvaluationState { rows_max, earlier_irreversible_count, ..EvaluationState::default() });
         let outcome = match self.retry_policy(statement) {
             RetryPolicy::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,
             policy => {
                 let outer = std::mem::replace(&mut self.ticket, ticket);
-                let outcome = Box::pin(self.repeat(policy, statement, parameters, cancel)).await;
+                let outcome = Box::pin(self.repeat(policy, statement, parameters, &effects, cancel)).await;
                 self.gateway.transactions.end_turns(ticket);
                 self.ticket = outer;
                 outcome
@@ -156,13 +160,13 @@ impl Session {
         policy: RetryPolicy,
         statement: &Statement,
         parameters: &[ScalarValue],
+        effects: &EffectMark,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         // A statement at a snapshot that others have chosen would meet the same conflict again.
         if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned().is_some()) {
-            return Box::pin(self.attempt_at_fixed_snapshot(statement, parameters, cancel)).await;
+            return Box::pin(self.attempt_at_fixed_snapshot(statement, parameters, effects, cancel)).await;
         }
-        let cursor_mark = self.cursors.mark();
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -175,10 +179,10 @@ impl Session {
             match result {
                 Err(error) if error.sqlstate == SERIALIZATION_FAILURE && attempts < ATTEMPTS_MAX => {}
                 Err(error) if mark.is_none() && attempts == 1 && has_lost_race(statement, &error) => {}
-                Err(error) if self.turns_lazy(statement, &error) => {}
+                Err(error) if self.turns_lazy(statement, &error, effects) => {}
                 result => return result,
             }
-            self.cursors.end_since(cursor_mark);
+            self.cursors.end_since(effects.cursors);
             if let Some(mark) = mark {
                 Box::pin(self.go_back(mark)).await?;
             }
@@ -191,15 +195,20 @@ impl Session {
         &mut self,
         statement: &Statement,
         parameters: &[ScalarValue],
+        effects: &EffectMark,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let is_query = matches!(statement, Statement::Query(_));
+        let is_reader = self.is_reader();
         let mark =
-            self.transaction.as_mut().filter(|open| !is_query && open.pinned().is_none()).map(OpenTransaction::mark);
-        match Box::pin(self.attempt(statement, parameters, cancel)).await {
-            Err(error) if (is_query || mark.is_some()) && self.turns_lazy(statement, &error) => {}
+            self.transaction.as_mut().filter(|open| !is_reader && open.pinned().is_none()).map(OpenTransaction::mark);
+        let result = Box::pin(self.attempt(statement, parameters, cancel)).await;
+        let has_only_read =
+            matches!(statement, Statement::Query(_)) && (is_reader || !self.evaluation.get().is_cautious);
+        match result {
+            Err(error) if (mark.is_some() || has_only_read) && self.turns_lazy(statement, &error, effects) => {}
             result => return result,
         }
+        self.cursors.end_since(effects.cursors);
         if let Some(mark) = mark {
             self.go_back(mark).await?;
         }

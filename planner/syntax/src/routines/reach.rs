@@ -56,8 +56,15 @@ pub fn statements_of(block: &Block) -> Option<Vec<&Sql>> {
     Some(found.0)
 }
 
+/// Whether a block may send a message to the client or the log, and go on.
+pub fn raises_notices(block: &Block) -> bool {
+    let mut found = Statements::default();
+    found.block(block).is_none() || found.1
+}
+
+/// The statements so far, and whether a RAISE among them is no error.
 #[derive(Default)]
-struct Statements<'a>(Vec<&'a Sql>);
+struct Statements<'a>(Vec<&'a Sql>, bool);
 
 impl<'a> Statements<'a> {
     fn block(&mut self, block: &'a Block) -> Option<()> {
@@ -89,7 +96,10 @@ impl<'a> Statements<'a> {
             }
             Step::Leave { condition: sql, .. } | Step::Return(sql) | Step::ReturnNext(sql) => self.0.extend(sql),
             Step::ReturnQuery(source) | Step::Run { source, .. } => self.source(source)?,
-            Step::Raise(raise) => self.0.extend(raise.arguments.iter().chain(raise.options.iter().map(|(_, sql)| sql))),
+            Step::Raise(raise) => {
+                self.0.extend(raise.arguments.iter().chain(raise.options.iter().map(|(_, sql)| sql)));
+                self.1 |= raise.severity != "EXCEPTION";
+            }
             Step::Perform(sql) | Step::Call { call: sql, .. } => self.0.push(sql),
             Step::Open(_) | Step::Fetch { .. } => return None,
             Step::Close(_) | Step::RaiseAgain | Step::Diagnostics(_) | Step::EndTransaction { .. } => {}

@@ -71,3 +71,19 @@ INSERT INTO counts SELECT counted() UNION ALL VALUES (counted()), (7), (counted(
 INSERT INTO counts SELECT x FROM (SELECT counted() x, g FROM generate_series(1, 4) g) s WHERE g <> 2 RETURNING n;
 INSERT INTO counts SELECT x FROM (SELECT counted() x, 1 / (g - 2) y FROM generate_series(1, 3) g) s RETURNING n;
 INSERT INTO counts SELECT x FROM (SELECT counted() x, 1 / (g - 2) y FROM generate_series(1, 3) g WHERE g <> 2) s WHERE y > 0 RETURNING n;
+
+-- And one in a view, a CTE, a correlated subquery, a lateral call, or below a LIMIT.
+TRUNCATE counts;
+CREATE VIEW counting AS SELECT counted() n, g FROM generate_series(1, 3) g;
+INSERT INTO counts SELECT n FROM counting RETURNING n;
+WITH c AS (SELECT counted() n FROM generate_series(1, 3)) INSERT INTO counts SELECT n FROM c RETURNING n;
+INSERT INTO counts WITH c AS MATERIALIZED (SELECT counted() n FROM generate_series(1, 2)) SELECT n FROM c RETURNING n;
+INSERT INTO counts SELECT n FROM (SELECT counted() n FROM generate_series(1, 9)) s LIMIT 3 RETURNING n;
+INSERT INTO counts SELECT g FROM generate_series(1, 9) g WHERE counted() < 13 LIMIT 5 RETURNING n;
+INSERT INTO counts SELECT (SELECT counted() + 0 * g) FROM generate_series(1, 3) g RETURNING n;
+INSERT INTO counts SELECT counted() FROM generate_series(1, 4) g ORDER BY g DESC OFFSET 1 RETURNING n;
+CREATE FUNCTION counted_from(bigint) RETURNS SETOF bigint LANGUAGE plpgsql AS 'BEGIN RETURN NEXT $1 + counted(); END';
+INSERT INTO counts SELECT c FROM generate_series(100, 102) g, counted_from(g) c RETURNING n;
+-- Calls below a sort or an aggregate come before the first row.
+INSERT INTO counts SELECT n FROM counting ORDER BY n, g RETURNING n;
+INSERT INTO counts SELECT max(counted()) FROM generate_series(1, 4) g GROUP BY g % 2 RETURNING n;

@@ -1,9 +1,11 @@
-//! An INSERT whose volatile functions read its own table. Each row is stored before the next one is computed.
+//! An INSERT whose volatile functions read its own table, or act in its defaults or results. Each row is stored before
+//! the next one is computed.
 
 use arrow::array::RecordBatch;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::branches::Branch;
+use meridian_planner_base::outcome::RowStream;
 use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::statement::{BoundInsert, CellGroup};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statements::insert_values::Values;
@@ -11,12 +13,19 @@ use meridian_proto::constraint::ConstraintKind;
 
 use crate::dml::constraint_checker::Upsert;
 use crate::dml::executor::WriteExecutor;
-use crate::dml::routine_host::{RoutineHost, RowCode};
+use crate::dml::routine_host::{CodeEffects, RoutineHost, RowCode};
+use crate::dml::row_feed::RowFeed;
 use crate::dml::row_results::ResultClauses;
 use crate::dml::rows::RowMaker;
 use crate::dml::table_writer::TableWriter;
 use crate::dml::write_context::WriteContext;
-use crate::stream::check;
+use crate::stream::{check, start_on_demand};
+
+enum RowSource {
+    /// A plan that makes the calls for a row when that is asked for; `None` after the last row.
+    Streamed(Option<RowStream>),
+    Collected(RowFeed),
+}
 
 impl WriteExecutor<'_> {
     pub(super) fn reads_earlier_rows(
@@ -25,19 +34,19 @@ impl WriteExecutor<'_> {
         maker: &RowMaker,
         context: &WriteContext<'_>,
     ) -> bool {
-        let mut queries = insert.source.cells().iter().map(|group| &group.row).chain(insert.source.query());
-        queries.any(|rows| self.values_read(rows, &insert.table, context))
-            || self.reading_branches(insert, context).is_some()
+        let reads = |name: &String| self.session.reads_table(RowCode::Routine(name), &insert.table, context.catalog);
+        insert.source.cells().iter().any(|group| self.values_read(&group.row, &insert.table, context))
+            || insert.source.query().is_some_and(|rows| rows.query.streamed_routines().iter().any(reads))
             || self.compiled_code_reads(insert, maker, context)
     }
 
-    /// The branches of the source, if the functions of one of them read the table.
-    fn reading_branches(&self, insert: &BoundInsert, context: &WriteContext<'_>) -> Option<Vec<Branch>> {
-        let branches = insert.source.query()?.branches();
-        let reads = |branch: &Branch| {
-            branch.readers.iter().chain([&branch.source]).any(|rows| self.values_read(rows, &insert.table, context))
-        };
-        branches.iter().any(reads).then_some(branches)
+    /// Whether a default, a check or a result clause needs its turn after each row, even if there is only one.
+    pub(super) fn has_acting_clause(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
+        self.results_wait(insert, maker, context) || self.maker_writes(maker, context.catalog)
+    }
+
+    fn results_wait(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
+        self.results_read(ResultClauses::from(insert).after(&maker.accesses), context)
     }
 
     /// Whether a default, a check or a DO UPDATE without subqueries reads its own table.
@@ -50,19 +59,29 @@ impl WriteExecutor<'_> {
 
     /// Whether a default or a check reads its own table.
     pub(in crate::dml) fn maker_reads(&self, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
-        let reads = |text: &str| self.session.reads_table(RowCode::Expression(text), &maker.table, context.catalog);
-        let mut constraints = maker.table.constraints.iter();
-        self.defaults_read(maker, context.catalog)
-            || maker.is_tied_to_statement
-                && constraints.any(|constraint| matches!(&constraint.kind, ConstraintKind::Check(text) if reads(text)))
+        let reads = |text: &String| self.session.reads_table(RowCode::Expression(text), &maker.table, context.catalog);
+        maker.is_tied_to_statement && defaults_of(maker).chain(checks_of(maker)).any(reads)
     }
 
     pub(in crate::dml) fn defaults_read(&self, maker: &RowMaker, catalog: &StatementCatalog) -> bool {
-        let omitted =
-            maker.table.schema.columns.iter().enumerate().filter(|(position, _)| !maker.given.contains(position));
-        let mut texts = omitted.filter_map(|(_, column)| column.default.as_ref());
-        maker.is_tied_to_statement
-            && texts.any(|text| self.session.reads_table(RowCode::Expression(text), &maker.table, catalog))
+        let reads = |text: &String| self.session.reads_table(RowCode::Expression(text), &maker.table, catalog);
+        maker.is_tied_to_statement && defaults_of(maker).any(reads)
+    }
+
+    /// Whether a default or a check may write to any table.
+    pub(in crate::dml) fn maker_writes(&self, maker: &RowMaker, catalog: &StatementCatalog) -> bool {
+        let writes = |text: &String| self.session.effects_of(RowCode::Expression(text), catalog) == CodeEffects::Writes;
+        maker.is_tied_to_statement && defaults_of(maker).chain(checks_of(maker)).any(writes)
+    }
+
+    /// Lends the transaction to the functions that `compute` calls.
+    pub(in crate::dml) async fn with_writes<T>(&mut self, compute: impl FnOnce(&Self) -> T) -> T {
+        let loan = self.session.lend_transaction();
+        let computed = compute(self);
+        if let Some(loan) = loan {
+            self.session.reclaim_transaction(loan).await;
+        }
+        computed
     }
 
     pub(super) async fn insert_values_singly(
@@ -75,7 +94,7 @@ impl WriteExecutor<'_> {
     ) -> Result<(), SqlError> {
         self.begin_single_rows();
         let renews = self.compiled_code_reads(insert, &maker, context);
-        let results = Some(insert.into()).filter(|clauses| self.results_read(*clauses, context));
+        let results = self.results_wait(insert, &maker, context).then(|| insert.into());
         for row in 0..values.rows {
             check(context.cancel)?;
             let cells: Vec<_> = insert.source.cells().iter().filter_map(|group| cells_of_row(group, row)).collect();
@@ -83,7 +102,8 @@ impl WriteExecutor<'_> {
             if renews {
                 maker = self.recompile(writer, insert, context)?;
             }
-            let batch = self.rows_of_values(&maker, values, row..row + 1, &computed, context)?;
+            let compute = |executor: &Self| executor.rows_of_values(&maker, values, row..row + 1, &computed, context);
+            let batch = self.with_writes(compute).await?;
             self.insert_row(writer, batch, results, context).await?;
         }
         Ok(())
@@ -97,27 +117,55 @@ impl WriteExecutor<'_> {
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
-        let whole = || vec![Branch { source: query.clone(), readers: Vec::new() }];
-        let branches = self.reading_branches(insert, context).unwrap_or_else(whole);
         let renews = self.compiled_code_reads(insert, &maker, context);
-        let results = Some(insert.into()).filter(|clauses| self.results_read(*clauses, context));
-        for Branch { source, readers } in &branches {
-            let mut feed = self.start_feed(source, None, context).await?;
-            'rows: while !feed.is_done() {
-                let Some(mut row) = self.next_row(&mut feed, context).await? else { continue };
-                for reader in readers {
-                    row = self.evaluate_now(reader, &row, None, context).await?;
-                    if row.num_rows() == 0 {
-                        continue 'rows;
-                    }
-                }
+        let results = self.results_wait(insert, &maker, context).then(|| insert.into());
+        let mut source = self.start_source(query, context).await?;
+        while let Some(rows) = self.next_rows(&mut source, context).await? {
+            for index in 0..rows.num_rows() {
+                check(context.cancel)?;
                 if renews {
                     maker = self.recompile(writer, insert, context)?;
                 }
-                self.insert_row(writer, maker.complete(row.columns(), 1)?, results, context).await?;
+                let row = self.with_writes(|_| maker.complete(rows.slice(index, 1).columns(), 1)).await?;
+                self.insert_row(writer, row, results, context).await?;
             }
         }
         Ok(())
+    }
+
+    async fn start_source(&mut self, query: &OutputQuery, context: &WriteContext<'_>) -> Result<RowSource, SqlError> {
+        // The partitions of a join run ahead on other tasks, and would call its condition without the transaction.
+        if query.query.volatility != Volatility::Effects || query.query.joins_by_effects() {
+            return self.start_feed(query, None, context).await.map(RowSource::Collected);
+        }
+        self.begin_single_rows();
+        let plan = self.planning_in(context).streamed_output(query, &context.stored)?;
+        let plan = Box::pin(self.session.physical_without_exchanges(&plan, context.cancel)).await?;
+        let plan = self.session.watched.note(plan)?;
+        Ok(RowSource::Streamed(Some(start_on_demand(plan, &self.session.gateway, context.cancel)?)))
+    }
+
+    async fn next_rows(
+        &mut self,
+        source: &mut RowSource,
+        context: &WriteContext<'_>,
+    ) -> Result<Option<RecordBatch>, SqlError> {
+        match source {
+            RowSource::Streamed(stream) => {
+                let Some(rows) = stream.take() else { return Ok(None) };
+                let batch;
+                (batch, *stream) = self.session.next_batch(rows).await?.unzip();
+                Ok(batch)
+            }
+            RowSource::Collected(feed) => {
+                while !feed.is_done() {
+                    if let Some(row) = self.next_row(feed, context).await? {
+                        return Ok(Some(row));
+                    }
+                }
+                Ok(None)
+            }
+        }
     }
 
     /// `results` is `None` if those clauses can wait for the last row.
@@ -172,4 +220,15 @@ fn cells_of_row(group: &CellGroup, row: usize) -> Option<CellGroup> {
     let own = group.places.iter().copied().enumerate().filter(|(_, place)| place.0 == row);
     let (positions, places): (Vec<_>, Vec<_>) = own.unzip();
     (!places.is_empty()).then(|| CellGroup { places, row: group.row.values_at(&positions) })
+}
+
+/// The defaults of the columns that a statement omits.
+fn defaults_of(maker: &RowMaker) -> impl Iterator<Item = &String> {
+    let omitted = maker.table.schema.columns.iter().enumerate().filter(|(position, _)| !maker.given.contains(position));
+    omitted.filter_map(|(_, column)| column.default.as_ref())
+}
+
+fn checks_of(maker: &RowMaker) -> impl Iterator<Item = &String> {
+    let kinds = maker.table.constraints.iter().map(|constraint| &constraint.kind);
+    kinds.filter_map(|kind| if let ConstraintKind::Check(text) = kind { Some(text) } else { None })
 }

@@ -29,6 +29,7 @@ impl WriteExecutor<'_> {
     ) -> bool {
         let maker_reads = || found.maker.as_ref().is_some_and(|maker| self.maker_reads(maker, context));
         self.results_read(change.into(), context)
+            || found.maker.as_ref().is_some_and(|maker| self.maker_writes(maker, context.catalog))
             || !found.query.is::<KeyedExec>() && (self.sees_earlier_changes(change, context) || maker_reads())
     }
 
@@ -57,6 +58,7 @@ impl WriteExecutor<'_> {
         self.begin_sequence(&sequence);
         let results_read = self.results_read(change.into(), context);
         let renews = search.plan.maker.as_ref().is_some_and(|maker| self.maker_reads(maker, context));
+        let writes = search.plan.maker.as_ref().is_some_and(|maker| self.maker_writes(maker, context.catalog));
         let (mut count, mut returned) = (0, Vec::new());
         while !feed.is_done() {
             let Some(row) = self.next_row(&mut feed, context).await? else { continue };
@@ -70,9 +72,13 @@ impl WriteExecutor<'_> {
                 *maker = self.for_triggers(renewed, TriggerEvent::Update);
             }
             search.rows = ready(row);
-            let changed = search.next_portion(usize::MAX).await?;
+            let loan = if writes { self.session.lend_transaction() } else { None };
+            let changed = search.next_portion(usize::MAX).await;
+            if let Some(loan) = loan {
+                self.session.reclaim_transaction(loan).await;
+            }
             let Some(Changed { come, written, .. }) =
-                self.store_change(&mut sequence, changed, &mut snapshot, context).await?
+                self.store_change(&mut sequence, changed?, &mut snapshot, context).await?
             else {
                 continue;
             };
