@@ -69,7 +69,10 @@ impl<'a> TargetTable<'a> {
     /// The message for a COPY that the server has rejected, with the place in the file where one can be found.
     async fn explain(&self, error: &tokio_postgres::Error, copy: &FileCopy, options: &LoadOptions) -> String {
         if let Some(failure) = error.as_db_error().filter(|failure| is_of_row(failure)) {
-            if let Err(bad_value) = copy.check_with_enums(&self.enum_labels, options) {
+            // A trigger may fill a missing value, so only the server's error tells that one is to blame.
+            let is_of_value =
+                !failure.code().code().starts_with("23") || *failure.code() == SqlState::NOT_NULL_VIOLATION;
+            if is_of_value && let Err(bad_value) = copy.check_with_enums(&self.enum_labels, options) {
                 return describe(bad_value);
             }
             if let Ok(Some(row)) = violations::find(self.client, self.name, copy, options, failure).await {

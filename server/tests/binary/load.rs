@@ -92,6 +92,53 @@ async fn no_value_changes_without_a_word() {
 }
 
 #[tokio::test]
+async fn rows_are_not_taken_for_a_title_or_a_header() {
+    let site = LoadSite::start().await;
+    site.write("index.csv", ",name\nDE,Germany\nFR,France\nIT,Italy\n");
+    site.load("index.csv");
+    assert_eq!(site.sql.rows("SELECT name FROM index ORDER BY 1").await, ["France", "Germany", "Italy"]);
+    let two_tables = format!("date,v\n{}date,v,w,x\n{}", "2024-01-01,1\n".repeat(6), "2024-02-01,1,2,3\n".repeat(5));
+    for (contents, flag) in [
+        (two_tables.as_str(), "--skip 7"),
+        ("name,,,\nann,x,,\nbob,x,y,z\ncy,x,y,z\ndee,x,y,z\n", "--skip 2"),
+        ("s1,NA,NA\ns2,1,2\ns3,3,4\n", "--header yes or --header no"),
+    ] {
+        site.write("unclear.csv", contents);
+        site.assert_fails("unclear.csv", flag);
+    }
+}
+
+#[tokio::test]
+async fn late_digits_clock_changes_and_containers_change_nothing_silently() {
+    let site = LoadSite::start().await;
+    site.write("long.csv", format!("v\n{}99999999999999.999\n", "0.30000000000000004\n".repeat(2500)));
+    site.load("long.csv");
+    assert_eq!(site.sql.one("SELECT max(v) FROM long").await, "99999999999999.999");
+    site.write("autumn.csv", "time,phone\n2024-10-27 02:30,601 234 567\n2024-10-27 02:30,602 234 567\n");
+    let said = site.load("autumn.csv --timezone Europe/Berlin").stdout;
+    assert!(said.contains("time: clocks change") && said.contains("phone: separators"), "{said}");
+    let hours: String = (0..24).map(|hour| format!("2024-01-01 {hour:02}:00-05:00,{hour}\n")).collect();
+    site.write("west.csv", format!("time,hour\n{hours}"));
+    site.load("west.csv");
+    assert_eq!(site.sql.one("SELECT time FROM west WHERE hour = 3").await, "2024-01-01 08:00:00+00");
+
+    site.sql
+        .run(r#"CREATE TABLE t (days date[], span daterange, clock time, "Price ($)" int, parts numeric(5,1)[])"#)
+        .await;
+    for (contents, message) in [
+        ("days\n{01/02/2024}\n", "must begin with the year"),
+        ("span\tclock\n[01/02/2024,03/04/2024)\t\n", "must begin with the year"),
+        ("clock\n2024-01-01 10:00:00\n", "would lose the date"),
+        ("Price (£)\n1\n", "which the table lacks"),
+    ] {
+        site.write("t.csv", contents);
+        site.assert_fails("t.csv --datestyle dmy", message);
+    }
+    site.write("t.csv", "parts\n{1.234}\n");
+    assert!(site.load("t.csv").stdout.contains("parts: the column's type rounds"));
+}
+
+#[tokio::test]
 async fn times_and_numbers_mean_what_their_writers_meant() {
     let site = LoadSite::start().await;
     let cases = [

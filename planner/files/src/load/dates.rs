@@ -205,6 +205,18 @@ pub(super) fn has_zone(value: &[u8]) -> bool {
     clock.any(|byte| b"+-".contains(byte) || (byte.is_ascii_alphabetic() && !b"AaPpMm".contains(byte)))
 }
 
+/// Whether a zone like `IST` follows the clock.
+pub(super) fn has_abbreviation(value: &[u8]) -> bool {
+    let mut words = value.split(|byte| *byte == b' ').skip_while(|word| !word.contains(&b':'));
+    words.any(|word| word.len() > 2 && word.iter().all(u8::is_ascii_uppercase) && !matches!(word, b"UTC" | b"GMT"))
+}
+
+/// Whether an array or a range has a date whose order the server would have to guess.
+pub(super) fn has_unordered_date(value: &[u8]) -> bool {
+    let mut parts = value.split(|byte| b"{}[](),\"".contains(byte));
+    parts.any(|part| matches!(DateShape::of(part.trim_ascii()), Some(DateShape::Numbers(..))))
+}
+
 /// `9:30` could as well be a duration or a score.
 pub(super) fn is_time_of_day(value: &[u8]) -> bool {
     matches!(value, [_, _, b':', _, _] | [_, _, b':', _, _, b':', ..] | [_, b':', _, _, b':', ..]) && !has_zone(value)

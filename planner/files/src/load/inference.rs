@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
+use meridian_proto::time::US_PER_DAY;
 
 use super::dates::{DATE_ORDERS, LIKELY_SPREADSHEET_DAYS, is_time_label};
 use super::file::{FileColumn, LoadFile, is_instant, may_spell_times};
@@ -63,6 +64,9 @@ impl ColumnInference<'_> {
         };
         if profile.has(ValueClass::Nested) {
             return Ok(Some(SqlType::Jsonb));
+        }
+        if profile.has_offsets_like_periods() {
+            return Ok(Some(SqlType::Timestamptz));
         }
         if let Some((_, _, stray)) = profile.classes.iter().find(|(other, ..)| other != class) {
             self.check_strays(*class, *count, stray)?;
@@ -137,6 +141,9 @@ impl ColumnInference<'_> {
         };
         let zone = format!("times without a zone are in {} (--timezone)", self.options.format.time_zone.name());
         let is_time = sql_type.innermost().arrow().is_temporal();
+        let other_mark =
+            if conversion.mark == b'.' { ValueSpelling::GroupedByComma } else { ValueSpelling::GroupedByPoint };
+        let is_grouped = has(other_mark) || has(ValueSpelling::GroupedOtherwise);
         let notes = [
             ((lacks_zone || has(ValueSpelling::NoZone)) && *sql_type == SqlType::Timestamptz, zone.as_str()),
             (
@@ -147,6 +154,14 @@ impl ColumnInference<'_> {
                 has(ValueSpelling::Nanoseconds) && is_time && conversion.epoch != Some(EpochUnit::SpreadsheetDays),
                 "times are rounded to microseconds",
             ),
+            (
+                (lacks_zone || has(ValueSpelling::NoZone) && has(ValueSpelling::Clock))
+                    && *sql_type == SqlType::Timestamptz
+                    && self.spans_clock_change(),
+                "clocks change within these times: one that occurs twice is the later one, and a skipped one moves on",
+            ),
+            (has(ValueSpelling::Abbreviation) && is_time, "zones like IST mean what pg_timezone_abbrevs says"),
+            (is_grouped && is_number, "separators between thousands are removed (--type)"),
             (has(ValueSpelling::ShortYear) && is_time, "years of two digits lie from 1970 to 2069"),
             (has(ValueSpelling::Period) && is_time, "in times like 08:00-09:00, the second part is read as the zone"),
             (has(ValueSpelling::AccountantMinus) && is_number, "numbers like (5) and 5- are negative"),
@@ -164,6 +179,17 @@ impl ColumnInference<'_> {
         }
     }
 
+    /// Whether the zone's offset changes between the earliest and the latest time, or within a day of them.
+    fn spans_clock_change(&self) -> bool {
+        const STEPS_MAX: usize = 10_000;
+        let zone = &self.options.format.time_zone;
+        let Some((first, last)) = self.column.profile.time_range_us else { return zone.fixed_offset_s().is_none() };
+        let offset = |day: i64| zone.rules().offset_s_at(day * (US_PER_DAY / 1_000_000));
+        let (first, last) = (first.div_euclid(US_PER_DAY) - 1, last.div_euclid(US_PER_DAY) + 2);
+        zone.fixed_offset_s().is_none()
+            && (first..last).step_by(7).take(STEPS_MAX).chain([last]).any(|day| offset(day) != offset(first))
+    }
+
     /// Tells where the type of a column keeps fewer digits than the values may have.
     fn note_rounding(&mut self, target: &TargetColumn) {
         let FileColumn { declared, profile, .. } = self.column;
@@ -173,6 +199,12 @@ impl ColumnInference<'_> {
                 if target.has_modifier =>
             {
                 "the column's type rounds the fractions of seconds".to_owned()
+            }
+            // The loader itself checks only plain decimals against a scale.
+            (SqlType::Numeric(digits), _)
+                if target.has_modifier && (digits.is_none() || matches!(target.sql_type, SqlType::Array(_))) =>
+            {
+                "the column's type rounds to its scale".to_owned()
             }
             (wanted, Some(own)) if wanted == own || *own == SqlType::Int2 => return,
             (SqlType::Float4, _) => "the type real rounds to about 7 digits".to_owned(),

@@ -262,7 +262,10 @@ fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'
 
     let used = body.iter().map(|row| row.used_width()).max().unwrap_or(0);
     let is_full = |row: &TextRecord| {
-        row.values().filter(|value| !value.is_empty()).count() * 2 > used && row.cells.len() + 1 >= width
+        let filled = row.values().filter(|value| !value.is_empty()).count();
+        // pandas gives its index no name.
+        let lacks_first = row.cells.len() == width && filled + 1 == width && filled > 0 && row.cell(0).0.is_empty();
+        (filled * 2 > used && row.cells.len() + 1 >= width) || lacks_first
     };
     let is_comment = |index: usize| {
         rows[index].bytes.starts_with(b"#")
@@ -277,15 +280,22 @@ fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'
     }
     let top = &rows[index];
     let is_row = |row: &&TextRecord| row.used_width() > 1 && !row.bytes.starts_with(b"#");
-    if typed.is_empty() && rows[..index].iter().filter(is_row).count() > rows.len() - index - 1 {
+    let above: Vec<_> = rows[..index].iter().filter(is_row).collect();
+    // Among texts alone, nothing but their shape tells a title from the first rows.
+    let may_be_data = match typed.is_empty() {
+        true => above.len() > rows.len() - index - 1 || above.iter().any(|row| row.cells.len() == width),
+        false => above.iter().filter(|row| is_typed(row.cell(0).0)).count() > 1,
+    };
+    if may_be_data {
         let flags = format!("use --skip {} if they are a title, or --skip 0", top.line - 1);
         return Err(malformed(top.line, &format!("this row does not fit those above: {flags}")));
     }
     let has_date = top.values().filter(|value| DateShape::of(value).is_some()).count() == 1;
     let has_header = match options.has_header {
         Some(given) => given,
-        None if !has_data(top) => true,
-        None if label_count(top) == 0 && (has_date || top.values().all(is_typed)) => false,
+        // A row of data may lack all its numbers. A header leaves at most the first column without a name.
+        None if !has_data(top) && (label_count(top) > 0 || typed.iter().all(|index| *index == 0)) => true,
+        None if has_data(top) && label_count(top) == 0 && (has_date || top.values().all(is_typed)) => false,
         None => return Err(malformed(top.line, "this row may be the header or data: use --header yes or --header no")),
     };
     let below = rows[index + 1..].get(options.rows_after_header..).unwrap_or_default();

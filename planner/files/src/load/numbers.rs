@@ -1,7 +1,7 @@
 //! Numbers as people write them: with either decimal mark, groups of thousands, and an accountant's minus.
 
 /// Digits that suffice to print any float8. A number with more is not one.
-pub(super) const FLOAT_DIGITS_MAX: usize = 17;
+const FLOAT_DIGITS_MAX: usize = 17;
 
 /// The narrowest type that keeps a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +102,9 @@ pub(super) fn split_plain(value: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Whether a number in SQL's spelling has the same digits after it was a float8.
 pub(super) fn is_kept_by_float(number: &[u8]) -> bool {
+    if is_printed_float(number) {
+        return true;
+    }
     let Some(float) = parse::<f64>(number).filter(|float| float.is_normal()) else { return true };
     let digits = |text: &[u8]| {
         let mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
@@ -112,6 +115,25 @@ pub(super) fn is_kept_by_float(number: &[u8]) -> bool {
     let decimals = written.len().saturating_sub(1);
     // Programs print the shortest digits that tell a float apart, or a fixed number of them.
     written == digits(format!("{float:e}").as_bytes()) || written == digits(format!("{float:.decimals$e}").as_bytes())
+}
+
+/// The fast path of [`is_kept_by_float`]: whether a plain decimal is its nearest float, rounded to its own decimals.
+#[inline]
+pub(super) fn is_printed_float(number: &[u8]) -> bool {
+    // More would overflow the products below.
+    const DECIMALS_MAX: usize = 21;
+    let check = || {
+        let (whole, fraction) = split_plain(number).filter(|(_, fraction)| fraction.len() <= DECIMALS_MAX)?;
+        let add_digit = |sum: u64, digit: &u8| sum.checked_mul(10)?.checked_add((digit - b'0').into());
+        let digits = whole.iter().chain(fraction).try_fold(0, add_digit)?;
+        let bits = parse::<f64>(number).filter(|float| float.is_normal())?.abs().to_bits();
+        // The float is its mantissa over two to the power of `shift`.
+        let (mantissa, shift) = ((bits & ((1 << 52) - 1)) | (1 << 52), 1075_u32.checked_sub((bits >> 52) as u32)?);
+        let unit = 1_u128.checked_shl(shift).filter(|_| digits < 10_u64.pow(FLOAT_DIGITS_MAX as u32))?;
+        let scaled = u128::from(mantissa) * 10_u128.pow(fraction.len() as u32);
+        Some(scaled.abs_diff(u128::from(digits).checked_mul(unit)?) < unit / 2)
+    };
+    check().unwrap_or(false)
 }
 
 /// Whether digits are rather a code, such as `007` or a telephone number.

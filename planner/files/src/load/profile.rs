@@ -10,11 +10,11 @@ use meridian_pgtypes::date_style::DateOrder;
 use meridian_proto::SqlType;
 
 use super::dates::{
-    DATE_ORDERS, DateShape, has_clock, has_zone, is_compact, is_iso, is_period, is_time_of_day, lacks_century,
-    respelled, write_reordered,
+    DATE_ORDERS, DateShape, has_abbreviation, has_clock, has_zone, is_compact, is_iso, is_period, is_time_of_day,
+    lacks_century, respelled, write_reordered,
 };
 use super::numbers::{
-    FLOAT_DIGITS_MAX, NumberKind, is_address, is_code, is_kept_by_float, is_special, parse, split_digits, split_plain,
+    NumberKind, is_address, is_code, is_kept_by_float, is_printed_float, is_special, parse, split_digits, split_plain,
     write_number,
 };
 use super::options::{LoadOptions, is_missing, show_value};
@@ -27,8 +27,8 @@ pub(super) const COMMA_EXCLUDED: u8 = 0b10;
 const SHORT_BYTES_MAX: usize = 15;
 /// Parsed values that a column holds before they are dropped.
 const HELD_VALUES_MAX: usize = 4096;
-/// Long numbers of a column that are tried as floats, which is slow. Most decimals of that length fail.
-const LONG_FLOATS_MAX: usize = 2000;
+/// Most offsets of one column: those of winter and of summer.
+const OFFSETS_MAX: usize = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueClass {
@@ -65,6 +65,12 @@ pub(super) enum ValueSpelling {
     Trimmed,
     /// `08:00-09:00`, whose end can be read as a zone.
     Period,
+    /// `IST`, which stands for several zones.
+    Abbreviation,
+    /// `1,234`, `1.234` and `1 234`.
+    GroupedByComma,
+    GroupedByPoint,
+    GroupedOtherwise,
 }
 
 #[derive(Clone)]
@@ -100,8 +106,8 @@ pub(super) struct ColumnProfile {
     pub time_range_us: Option<(i64, i64)>,
     /// A bit for each [`ValueSpelling`].
     spellings: u16,
-    /// Number of the values with more digits than every float8 keeps, up to [`LONG_FLOATS_MAX`].
-    long_float_count: usize,
+    /// Number of the values like `08:00-09:00`, and their first few different ends.
+    periods: (u64, BTreeSet<Vec<u8>>),
     times: Option<ColumnBuilder>,
     clocks: Option<ColumnBuilder>,
     /// The last date that was parsed. The rows of one moment often follow one another.
@@ -111,6 +117,7 @@ pub(super) struct ColumnProfile {
 
 impl ColumnProfile {
     pub(super) fn add(&mut self, value: &[u8], kind: CellKind, line: u64, options: &LoadOptions) {
+        self.add_spelling(ValueSpelling::Trimmed, kind == CellKind::Trimmed && value.is_empty());
         if kind == CellKind::Null || value.is_empty() || options.is_null(value) {
             return;
         }
@@ -152,6 +159,17 @@ impl ColumnProfile {
 
     pub(super) fn has(&self, class: ValueClass) -> bool {
         self.classes.iter().any(|(known, ..)| *known == class)
+    }
+
+    /// Whether all values are times, among which those like `03:00-05:00` end with the column's offset.
+    pub(super) fn has_offsets_like_periods(&self) -> bool {
+        let (period_count, ends) = &self.periods;
+        let fits = |(class, count, _): &(ValueClass, u64, ExampleValue)| match class {
+            ValueClass::Text => count == period_count,
+            other => *other == ValueClass::Date && !self.has_spelling(ValueSpelling::NoZone),
+        };
+        let has_offsets = ends.len() <= OFFSETS_MAX && ends.iter().all(|end| end.starts_with(b"-"));
+        has_offsets && self.classes.len() == 2 && self.classes.iter().all(fits)
     }
 
     /// The first number, whether or not it is a string.
@@ -205,6 +223,10 @@ impl ColumnProfile {
             _ if value.len() < 5 => ValueClass::Text,
             _ if is_period(value) => {
                 self.add_spelling(ValueSpelling::Period, true);
+                self.periods.0 += 1;
+                if self.periods.1.len() <= OFFSETS_MAX {
+                    self.periods.1.insert(value[value.len() - "-00:00".len()..].to_vec());
+                }
                 ValueClass::Text
             }
             _ if self.try_date(value, line, options) => {
@@ -231,13 +253,12 @@ impl ColumnProfile {
         else {
             return false;
         };
-        let digits_max = if self.long_float_count < LONG_FLOATS_MAX { SHORT_BYTES_MAX - 2 } else { FLOAT_DIGITS_MAX };
         let digit_count = if whole == b"0" { 0 } else { whole.len() } + fraction.len();
         if whole.len() > SHORT_BYTES_MAX {
             return false;
         } else if fraction.is_empty() {
             self.number_kinds.iter_mut().for_each(|kinds| *kinds |= 1 << NumberKind::Integer as u8);
-        } else if self.marks.excluded == COMMA_EXCLUDED && digit_count <= digits_max {
+        } else if self.marks.excluded == COMMA_EXCLUDED && (digit_count <= SHORT_BYTES_MAX || is_printed_float(value)) {
             self.number_kinds[0] |= 1 << NumberKind::Float as u8;
             self.add_spelling(ValueSpelling::Nanoseconds, fraction.len() > 6);
         } else {
@@ -260,8 +281,7 @@ impl ColumnProfile {
             _ => DECIMAL_MARKS.map(|mark| {
                 self.scratch.clear();
                 let kind = write_number(value, mark, &mut self.scratch)?;
-                let is_tried = kind == NumberKind::Float && !is_short && self.long_float_count < LONG_FLOATS_MAX;
-                self.long_float_count += usize::from(is_tried);
+                let is_tried = kind == NumberKind::Float && !is_short;
                 Some(if is_tried && !is_kept_by_float(&self.scratch) { NumberKind::Numeric } else { kind })
             }),
         };
@@ -275,6 +295,12 @@ impl ColumnProfile {
         self.add_spelling(ValueSpelling::PlusSign, value[0] == b'+' && split_digits(&value[1..]).1.is_empty());
         self.add_spelling(ValueSpelling::BareExponent, matches!(rest, [b'e' | b'E', b'0'..=b'9', ..]));
         self.add_spelling(ValueSpelling::Nanoseconds, rest.len() > ".123456".len());
+        match rest {
+            [b',', ..] => self.add_spelling(ValueSpelling::GroupedByComma, true),
+            [b'.', ..] => self.add_spelling(ValueSpelling::GroupedByPoint, kinds[1].is_some()),
+            [b' ' | b'\'' | 0xc2 | 0xe2, ..] => self.add_spelling(ValueSpelling::GroupedOtherwise, !digits.is_empty()),
+            _ => {}
+        }
         if rest.iter().any(|byte| DECIMAL_MARKS.contains(byte)) {
             self.marks.add(kinds.map(|kind| kind.is_some()), value, line);
         }
@@ -322,6 +348,7 @@ impl ColumnProfile {
         if is_date {
             let is_fine = |part: &[u8]| split_digits(part).0.len() > 6;
             self.add_spelling(ValueSpelling::Clock, has_clock(value));
+            self.add_spelling(ValueSpelling::Abbreviation, has_abbreviation(value));
             self.add_spelling(if has_zone(value) { ValueSpelling::Zone } else { ValueSpelling::NoZone }, true);
             self.add_spelling(ValueSpelling::Nanoseconds, value.split(|byte| *byte == b'.').skip(1).any(is_fine));
         }

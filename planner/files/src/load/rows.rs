@@ -11,10 +11,14 @@ use meridian_pgtypes::date_style::DateOrder;
 use meridian_pgtypes::from_text;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
+use meridian_proto::packed::Packed;
 use meridian_proto::time::US_PER_DAY;
 
-use super::dates::{DateShape, has_clock, has_zone, is_compact, is_period, respelled, write_compact, write_reordered};
-use super::file::LoadFile;
+use super::dates::{
+    DateShape, has_clock, has_unordered_date, has_zone, is_compact, is_period, respelled, write_compact,
+    write_reordered,
+};
+use super::file::{LoadFile, is_instant};
 use super::input::BLOCK_BYTES;
 use super::layout::TextLayout;
 use super::numbers::{parse, split_digits, write_number};
@@ -312,6 +316,15 @@ impl ColumnConversion {
             SqlType::Timestamp | SqlType::Timestamptz => self.write_instant(value.trim_ascii(), options, out)?,
             SqlType::Time if has_zone(value) => {
                 return Err(format!("type time would lose the zone of {}", show_value(value)));
+            }
+            SqlType::Time | SqlType::Packed(Packed::Timetz) if DateShape::of(value).is_some() => {
+                return Err(format!("type {} would lose the date of {}", self.target.sql_type, show_value(value)));
+            }
+            container @ (SqlType::Array(_) | SqlType::Packed(_))
+                if (is_instant(container.innermost()) || matches!(container.innermost(), SqlType::Packed(_)))
+                    && has_unordered_date(value) =>
+            {
+                return Err(format!("the dates within {} must begin with the year", show_value(value)));
             }
             _ => out.extend_from_slice(value),
         }

@@ -258,9 +258,17 @@ fn find_target<'a>(
 ) -> Result<&'a TargetColumn, SqlError> {
     let is_unique = || file.columns.iter().filter(|other| other.label == column.label).count() == 1;
     let found = targets.iter().find(|target| !is_new && target.name == column.label && is_unique());
+    // `Price (£)` and `Price ($)` have one name in SQL.
+    let symbols = |name: &str| -> String {
+        name.chars().filter(|of| !of.is_alphanumeric() && !of.is_whitespace() && !"_-.()[]".contains(*of)).collect()
+    };
+    let is_alike = |target: &&TargetColumn| {
+        sql_name(&target.name) == sql_name(&column.name)
+            && [String::new(), symbols(&column.label)].contains(&symbols(&target.name))
+    };
     found
         .or_else(|| targets.iter().find(|target| target.name == column.name))
-        .or_else(|| targets.iter().find(|target| sql_name(&target.name) == sql_name(&column.name)))
+        .or_else(|| targets.iter().find(is_alike))
         .or_else(|| targets.get(column.position).filter(|_| file.lacks_header()))
         .ok_or_else(|| bad_file(format!("{} has a column \"{}\", which the table lacks", file.input.name, column.name)))
 }
