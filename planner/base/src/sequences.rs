@@ -18,7 +18,6 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
 use crate::error::SqlError;
-use crate::evaluation::{DrawnValues, SharedEvaluation};
 use crate::supervision::block_on;
 
 /// Maximum wait for the meta group.
@@ -72,28 +71,18 @@ impl Sequences {
     }
 
     /// The next `count` values of a sequence, for a session.
-    pub fn next(
-        &self,
-        session: i32,
-        oid: u32,
-        count: usize,
-        evaluation: &SharedEvaluation,
-    ) -> Result<Vec<i64>, SqlError> {
+    pub fn next(&self, session: i32, oid: u32, count: usize) -> Result<Vec<i64>, SqlError> {
         let session_lock = Arc::clone(self.lock().session_locks.entry(session).or_default());
         let _serial = session_lock.try_lock().or_else(|_| block_on(session_lock.lock()))?;
         self.notice_recalls();
         let mut values = Vec::with_capacity(count);
         while values.len() < count {
             let missing = (count - values.len()) as u64;
-            let (range, previous, discard_count) = {
-                let mut inner = self.lock();
-                (inner.take(oid, missing), inner.given.get(&(session, oid)).copied(), inner.discard_count)
-            };
+            let range = self.lock().take(oid, missing);
             let range = match range {
                 Some(range) => range?,
                 None => self.reserve(oid, missing)?,
             };
-            evaluation.effects().note_drawn(DrawnValues { sequence: oid, range, previous, discard_count });
             values.extend((0..range.count).map(|number| range.first + range.increment * number as i64));
         }
         if let Some(last) = values.last() {
@@ -102,30 +91,6 @@ impl Sequences {
             inner.last.insert(session, oid);
         }
         Ok(values)
-    }
-
-    /// Takes back the values of an attempt that was rolled back, so that the next attempt leaves no gap.
-    pub fn give_back(&self, session: i32, values: &DrawnValues) {
-        let (oid, range, mut inner) = (values.sequence, values.range, self.lock());
-        match values.previous {
-            Some(previous) => inner.given.insert((session, oid), previous),
-            None => inner.given.remove(&(session, oid)),
-        };
-        if inner.discard_count != values.discard_count {
-            return;
-        }
-        if let Some(pending) = inner.pending.get_mut(&oid) {
-            pending.next = Some(range.first);
-            return;
-        }
-        match inner.ranges.get_mut(&oid) {
-            Some(rest) if Some(rest.first) == values.end() => {
-                *rest = SequenceRange { count: range.count + rest.count, ..range };
-            }
-            // Another session has taken later values.
-            Some(_) => {}
-            None => drop(inner.ranges.insert(oid, range)),
-        }
     }
 
     /// The last value that the session got from a sequence, or from any.
@@ -170,7 +135,6 @@ impl Sequences {
                 && [range.first, last].iter().all(|end| (sequence.min..=sequence.max).contains(end))
         };
         inner.ranges.retain(|of, range| *of != oid || fits(range));
-        inner.discard_count += 1;
         if let Some(pending) = inner.pending.get_mut(&oid) {
             *pending = Sequence {
                 next: pending.next.filter(|next| (sequence.min..=sequence.max).contains(next)),

@@ -112,13 +112,12 @@ impl SequenceFunction {
 
         match self.function {
             Function::Next => {
-                let evaluation = &self.environment.evaluation;
                 // Almost always, all rows use the same sequence. Then their values are reserved together.
                 if let Some(object) = self.only(&arguments[0])? {
-                    return Ok(Arc::new(Int64Array::from(sequences.next(session, object.oid, rows, evaluation)?)));
+                    return Ok(Arc::new(Int64Array::from(sequences.next(session, object.oid, rows)?)));
                 }
                 let next = |row| match self.named(&arguments[0], row)? {
-                    Some(object) => Ok(sequences.next(session, object.oid, 1, evaluation)?.first().copied()),
+                    Some(object) => Ok(sequences.next(session, object.oid, 1)?.first().copied()),
                     None => Ok(None),
                 };
                 Ok(Arc::new((0..rows).map(next).collect::<Result<Int64Array, SqlError>>()?))

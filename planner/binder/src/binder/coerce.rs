@@ -41,7 +41,9 @@ impl Binder<'_> {
     /// A literal that names a relation needs USAGE on its schema. A stored one was checked when it was written.
     pub(super) fn check_relation_name(&self, value: &Expr) -> Result<()> {
         match &value.node {
-            Node::Literal(Some(name)) if value.place.is_some() && !self.is_stored() => {
+            Node::Literal(Some(name)) | Node::Constant(ScalarValue::Utf8(Some(name)))
+                if value.place.is_some() && !self.is_stored() =>
+            {
                 self.catalog.check_relation_name(name).map_err(|error| error.at(value.place))
             }
             _ => Ok(()),

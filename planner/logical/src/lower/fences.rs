@@ -25,9 +25,10 @@ impl Lowering<'_> {
         let is_join = |node: &LogicalPlan| {
             Ok(matches!(node, LogicalPlan::Join(_)) || node.expressions().iter().any(has_subquery))
         };
+        let source = &query.relations[index].source;
+        let keeps_calls = self.has_interleaved_state() && keeps_calls(source, conditions);
         if conditions.is_empty()
-            || !self.is_fence(&query.relations[index].source)
-            || !plan.exists(is_join)?
+            || !(keeps_calls || self.is_fence(source) && plan.exists(is_join)?)
             || self.names_outer_columns(&plan)
         {
             return Ok(plan);
@@ -40,7 +41,7 @@ impl Lowering<'_> {
             conditions.iter().filter(|term| term.volatility() < Volatility::Volatile && !term.any(&mut is_foreign));
         let (partial, total): (Vec<_>, Vec<_>) =
             self.values(own.copied())?.into_iter().map(|term| term.expr).partition(is_partial);
-        Ok(if partial.is_empty() {
+        Ok(if partial.is_empty() && !keeps_calls {
             plan
         } else {
             SecurityBarrier::above(filtered(plan, joined(total, Operator::And))?)
@@ -60,6 +61,13 @@ impl Lowering<'_> {
             _ => false,
         }
     }
+}
+
+/// Whether a condition with a subquery could move below a select list with side effects. In PostgreSQL it never does.
+fn keeps_calls(source: &Source, conditions: &[&tree::Expr]) -> bool {
+    let has_subquery = |term: &&tree::Expr| term.own_parts().any(|part| matches!(part.node, Node::Subquery(..)));
+    matches!(source, Source::Query(query) | Source::View { query, .. } if query.volatility == Volatility::Effects)
+        && conditions.iter().any(has_subquery)
 }
 
 fn has_fence(query: &Query) -> bool {

@@ -109,8 +109,10 @@ impl Lowering<'_> {
             Source::Table { table, is_only, sample } => self.scan(table, &relation.alias, *is_only, sample.as_ref())?,
             Source::Given => return self.frame().given.take().ok_or_else(|| lost("a row")),
             source => {
+                // The subqueries of a lazy plan are no joins, and keep the order.
+                let needs_positions = !self.is_lazy && !has_effects(relation);
                 let rows =
-                    self.apart(|lowering| match with_positions(query, relation).filter(|_| !has_effects(relation)) {
+                    self.apart(|lowering| match with_positions(query, relation).filter(|_| needs_positions) {
                         Some(numbered) => {
                             lowering.rows_of(&numbered.source, &numbered, conditions).map(sorted_by_position)
                         }

@@ -52,7 +52,8 @@ impl Lowering<'_> {
         let plan = Arc::clone(&subquery_of(&value.expr).ok_or_else(|| lost("a subquery"))?.subquery);
         let levels_max = JOINED_LEVELS_MAX.saturating_sub(self.subquery_depth).max(SUBPLAN_LEVELS - 1);
         let is_deep = nests_deeper_than(&value.expr, levels_max);
-        let is_interleaved = self.locks_rows(query) || !self.interleaved_accesses(query).is_empty();
+        let is_interleaved =
+            self.streams_rows || self.locks_rows(query) || !self.interleaved_accesses(query).is_empty();
         let is_lazy = self.is_lazy || self.is_last_attempt() && self.may_fail_as_join(&plan)?;
         let is_on_demand = is_interleaved
             || is_lazy

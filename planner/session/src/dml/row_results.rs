@@ -68,7 +68,7 @@ impl WriteExecutor<'_> {
         let checks = clauses.checks.iter().map(|check| &check.violations);
         let mut queries = checks.chain(clauses.returning.map(|returning| &returning.rows));
         queries.any(|rows| {
-            rows.query.volatility == Volatility::Effects
+            rows.query.volatility >= Volatility::Volatile
                 && (self.values_read(rows, clauses.table, context) || self.must_keep_step(rows, clauses, context))
         })
     }

@@ -5,7 +5,7 @@ use std::sync::PoisonError;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_fragment::is_data_exception;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::evaluation::{EffectLog, EvaluationState, PlanHazards};
+use meridian_planner_base::evaluation::{EvaluationState, PlanHazards};
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::rows::batch_bytes;
@@ -23,19 +23,14 @@ const OVERFLOWS: [&str; 4] =
 
 /// The state before a statement, as far as no rollback restores it.
 pub(crate) struct EffectMark {
-    pub effects: EffectLog,
     notices: (usize, usize),
     pub cursors: u64,
 }
 
 impl Session {
     pub(crate) fn mark_effects(&self) -> EffectMark {
-        if !self.code.is_nested() {
-            self.evaluation.effects().drawn.clear();
-        }
-        let effects = self.evaluation.effects().clone();
         let notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner).mark();
-        EffectMark { effects, notices, cursors: self.cursors.mark() }
+        EffectMark { notices, cursors: self.cursors.mark() }
     }
 
     /// Waits for the first rows of a query. Fails if the query is to run again.
@@ -59,8 +54,6 @@ impl Session {
             self.evaluation.note_irreversible();
         }
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).roll_back_to(mark.notices);
-        let drawn = self.evaluation.effects().take_drawn_since(&mark.effects);
-        drawn.iter().for_each(|values| self.gateway.sequences.give_back(self.pid, values));
         let stops_early = is_query && self.code.is_nested();
         self.evaluation.set(EvaluationState { is_lazy: true, stops_early, hazards: PlanHazards::default(), ..state });
         true
@@ -86,7 +79,7 @@ impl Session {
         let has_unread_rows = hazards.fails_in_batches && !hazards.has_effects && is_query && self.code.is_nested();
         (may_be_excluded(error, hazards) || has_unread_rows && is_data_exception(&error.sqlstate))
             && !is_lazy
-            && self.evaluation.effects().irreversible_count == earlier_irreversible_count
+            && self.evaluation.irreversible_count() == earlier_irreversible_count
     }
 }
 

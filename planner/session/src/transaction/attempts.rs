@@ -60,7 +60,7 @@ impl Session {
         let ticket = clock_us().unsigned_abs();
         let outer_evaluation = self.evaluation.get();
         let effects = self.mark_effects();
-        let earlier_irreversible_count = effects.effects.irreversible_count;
+        let earlier_irreversible_count = self.evaluation.irreversible_count();
         self.evaluation.set(EvaluationState { rows_max, earlier_irreversible_count, ..EvaluationState::default() });
         let outcome = match self.retry_policy(statement) {
             RetryPolicy::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,

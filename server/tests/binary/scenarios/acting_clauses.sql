@@ -39,16 +39,15 @@ DO $$ DECLARE v text; BEGIN SELECT logged('limited ' || i) INTO v FROM generate_
 DO $$ DECLARE v int; BEGIN SELECT nextval('q') INTO v FROM t; END $$;
 SELECT seen(), currval('q');
 
--- A second attempt leaves no trace of the first.
+-- A second attempt leaves no write of the first.
 CREATE TABLE texts (id int PRIMARY KEY, kind text, value text);
 INSERT INTO texts VALUES (1, 'number', '1'), (2, 'number', '2'), (3, 'word', 'x');
 CREATE TABLE huge (id int PRIMARY KEY, x float8);
 INSERT INTO huge VALUES (1, 1), (2, 2), (3, 1e308);
 SELECT logged('row ' || id), nextval('q') FROM t WHERE id < 3 AND (g >= 0 OR id IN (SELECT value::int FROM texts)) ORDER BY id;
-SELECT logged('row ' || id), nextval('q'), (SELECT x * 10 FROM huge WHERE huge.id = t.id) FROM t WHERE id < 3 ORDER BY id;
+SELECT logged('row ' || id), nextval('q') > 0, (SELECT x * 10 FROM huge WHERE huge.id = t.id) FROM t WHERE id < 3 ORDER BY id;
 SELECT logged('first') UNION ALL SELECT logged('later ' || (SELECT x * 10 FROM huge WHERE huge.id = t.id)) FROM t WHERE id = 1;
-SELECT nextval('q') UNION ALL SELECT (SELECT x * 10 FROM huge WHERE huge.id = t.id) FROM t WHERE id = 1;
-SELECT seen(), nextval('q');
+SELECT seen();
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 SELECT logged('first') UNION ALL SELECT logged('later ' || (SELECT x * 10 FROM huge WHERE huge.id = t.id)) FROM t WHERE id = 1;
 SELECT seen();
@@ -59,7 +58,20 @@ FETCH ALL d;
 COMMIT;
 SELECT nextval('q') UNION ALL SELECT (SELECT x * 10 FROM huge WHERE huge.id = t.id) FROM t WHERE id = 3;
 --> error 22003
-SELECT nextval('q');
+CREATE FUNCTION retried(k int) RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN
+    RETURN CASE WHEN k = 8193 THEN (SELECT (SELECT x * 10 FROM huge WHERE huge.id = t.id) FROM t WHERE id = 1) END; END $$;
+INSERT INTO numbered (v) SELECT CASE WHEN k % 8192 = 1 THEN retried(k) END FROM generate_series(1, 20000) k;
+SELECT count(*) = count(DISTINCT id) FROM numbered;
+SELECT g FROM generate_series(2, 0, -1) g WHERE 6 / g IN (SELECT id FROM t) LIMIT 1;
+
+-- A condition with a subquery stays above the calls of a view.
+CREATE VIEW logging AS SELECT id, logged('view') FROM t;
+SELECT count(*) FROM logging WHERE id IN (SELECT logged('1')::int);
+SELECT count(*) FROM log WHERE entry = 'view';
+CREATE TABLE counted (id int, earlier bigint);
+CREATE FUNCTION counted_rows() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM counted';
+INSERT INTO counted SELECT id, counted_rows() + 100 * (SELECT count(*) FROM counted c WHERE c.id <= t.id) FROM t;
+SELECT earlier FROM counted ORDER BY 1;
 
 -- An error through many levels of routines does not double their attempts.
 CREATE FUNCTION deep(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN (SELECT CASE WHEN n = 0 THEN 1 / n ELSE deep(n - 1) END + (SELECT g FROM t WHERE id = 1)); END $$;
