@@ -63,6 +63,8 @@ pub(crate) enum Kind {
     BigInts,
     /// interval[], as a result.
     Intervals,
+    /// bytea[], as a result.
+    Byteas,
     /// An array of any type.
     Array,
     /// A value of any type.
@@ -122,7 +124,7 @@ impl Kind {
             Self::Double => DataType::Float64,
             Self::Whole => DataType::Decimal128(38, 0),
             Self::Unlimited => DataType::LargeBinary,
-            Self::Keys => DataType::List(Arc::new(Field::new("item", DataType::Binary, true))),
+            Self::Keys | Self::Byteas => DataType::List(Arc::new(Field::new("item", DataType::Binary, true))),
             Self::Date => DataType::Date32,
             Self::Time => DataType::Time64(TimeUnit::Microsecond),
             Self::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
@@ -186,7 +188,7 @@ impl Kind {
                 Decimal128(..) | Decimal256(..) | LargeBinary => return Some(data_type.clone()),
                 _ => false,
             },
-            Self::Keys | Self::Doubles | Self::Timestamptzs | Self::BigInts | Self::Intervals => false,
+            Self::Keys | Self::Byteas | Self::Doubles | Self::Timestamptzs | Self::BigInts | Self::Intervals => false,
             Self::Uuid => *data_type == SqlType::Uuid.arrow(),
             Self::Date => matches!(data_type, Date32 | Date64),
             Self::Time => matches!(data_type, DataType::Time32(_) | DataType::Time64(_)),

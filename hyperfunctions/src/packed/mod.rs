@@ -3,6 +3,7 @@
 
 mod networks;
 mod ranges;
+mod multiranges;
 mod zoned_times;
 
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use datafusion::logical_expr::ScalarUDF;
 use crate::form::all_valid;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    [networks::functions(), ranges::functions(), zoned_times::functions()].concat()
+    [networks::functions(), ranges::functions(), multiranges::functions(), zoned_times::functions()].concat()
 }
 
 /// An array with the result of `one` for each row without NULL.

@@ -78,7 +78,7 @@ fn bounds(column: &ArrayRef, row: usize) -> Result<Option<Bounds>> {
 }
 
 /// Plans hold a numeric as a decimal where it fits one.
-fn points(column: &ArrayRef) -> Result<Vec<Option<Point>>> {
+pub(super) fn points(column: &ArrayRef) -> Result<Vec<Option<Point>>> {
     let column = if column.data_type().is_decimal() { &numerics::each(column, Ok)? } else { column };
     Ok(Point::of_array(column)?)
 }

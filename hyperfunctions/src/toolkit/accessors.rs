@@ -2,21 +2,26 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, ListArray};
+use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Int64Array, ListArray};
 use arrow::compute::cast;
 use arrow::datatypes::{ArrowPrimitiveType, DataType, Float64Type, Int64Type, TimestampMicrosecondType};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::ScalarUDF;
-use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE, OBJECT_NOT_IN_PREREQUISITE_STATE};
+use meridian_proto::sqlstate::{
+    INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE,
+    OBJECT_NOT_IN_PREREQUISITE_STATE,
+};
 
 use super::courses::{self, TREND_ORIGIN};
-use super::points::{Point, US_PER_SECOND};
-use super::reading::{each, option, rows, typed};
-use super::statistics;
+use super::points::{self, LTTB_POINTS_MIN, Point, US_PER_SECOND};
+use super::reading::{each, lists, option, rows, summary_at, time_at, typed};
+use super::smoothing::smoothed;
 use super::summary::Summary::{self, Candle, Counter, Digest, Distinct, Pairs, Points, Sketch, Statistics, Weighted};
+use super::summary::TOOLKIT_TEXT;
+use super::{candle, statistics};
 use crate::failures::refusal;
 use crate::form::Kind::{self, BigInt, Bytes, Double, Text, Timestamptz};
-use crate::form::{self, Form};
+use crate::form::{self, Form, all_valid};
 
 /// Accessors whose names aggregates have, too. A planner that knows the argument's type calls them by these names.
 pub const STATS_SUM: &str = "stats_sum";
@@ -78,8 +83,7 @@ static ACCESSORS: &[(&str, &[Form])] = &[
     time!("last_time", Counter(of) => of.last.time, Weighted(of) => of.last.time),
     number!("average", Weighted(of) => of.average(), Statistics(of) => of.mean()),
     ("integral", &[Form::new(&[Bytes], Double, integral), Form::new(&[Bytes, Text], Double, integral)]),
-    count!("num_vals", Statistics(of) => of.count as i64, Pairs(of) => of.x.count as i64, Sketch(of) => of.count(),
-        Digest(of) => of.count()),
+    ("num_vals", &[Form::new(&[Bytes], BigInt, value_count)]),
     number!(STATS_SUM, Statistics(of) => of.sum),
     by_method!(STATS_VARIANCE, Statistics(of) => of, variance),
     by_method!(STATS_STDDEV, Statistics(of) => of, deviation),
@@ -125,12 +129,76 @@ static ACCESSORS: &[(&str, &[Form])] = &[
     time!("close_time", Candle(of) => of.close.time),
     number!("volume", Candle(of) => of.volume),
     number!("vwap", Candle(of) => of.vwap()),
+    ("candlestick", &[Form::new(&[Timestamptz, Double, Double, Double, Double, Double], Bytes, candlestick)]),
+    (
+        "timevector_lttb",
+        &[Form::new(&[Bytes, BigInt], Bytes, |of| resampled(of, LTTB_POINTS_MIN, points::Points::downsampled))],
+    ),
+    ("timevector_smooth", &[Form::new(&[Bytes, BigInt], Bytes, |of| resampled(of, 1, smoothed))]),
+    ("timevector_delta", &[Form::new(&[Bytes], Bytes, differences)]),
+    ("check_summary", &[Form::new(&[Bytes], Kind::Bool, check)]),
     ("timevector_times", &[Form::new(&[Bytes], Kind::Timestamptzs, times)]),
     ("timevector_values", &[Form::new(&[Bytes], Kind::Doubles, values)]),
 ];
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     form::functions(ACCESSORS)
+}
+
+/// True, or else an error. Of our own bytes it reads only the length.
+fn check(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let is_whole = |mut bytes: &[u8]| match bytes.starts_with(TOOLKIT_TEXT) {
+        true => Summary::read(&mut bytes).is_ok(),
+        false => prost::decode_length_delimiter(&mut bytes).is_ok_and(|length| length == bytes.len()),
+    };
+    if !columns[0].as_binary::<i32>().iter().flatten().all(is_whole) {
+        let message = "the value is not a summary of Meridian's; compute those of TimescaleDB again from their rows";
+        return Err(refusal(INVALID_BINARY_REPRESENTATION, message));
+    }
+    Ok(Arc::new(BooleanArray::from(vec![true; columns[0].len()])))
+}
+
+fn value_count(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let count = |summary| match summary {
+        Statistics(of) | Pairs(statistics::Pairs { x: of, .. }) => Ok(of.count as i64),
+        Sketch(of) => Ok(of.count()),
+        Digest(of) => Ok(of.count()),
+        other => Err(other.lacks("num_vals")),
+    };
+    let counts = (0..columns[0].len()).map(|row| summary_at(&columns[0], row)?.map(count).transpose());
+    Ok(Arc::new(counts.collect::<Result<Int64Array>>()?))
+}
+
+/// Only the volume may be NULL.
+fn candlestick(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let number = |place: usize, row: usize| columns[place].as_primitive::<Float64Type>().value(row);
+    let candle = |row: usize| {
+        let (prices, volume) = ([1, 2, 3, 4].map(|place| number(place, row)), columns[5].is_valid(row));
+        Candle(candle::Candle::of_period(time_at(&columns[0], row), prices, volume.then(|| number(5, row)))).bytes()
+    };
+    let candles = (0..columns[0].len()).map(|row| all_valid(&columns[..5], row).then(|| candle(row)));
+    Ok(Arc::new(candles.collect::<BinaryArray>()))
+}
+
+fn resampled(columns: &[ArrayRef], least: u64, resample: fn(&points::Points) -> points::Points) -> Result<ArrayRef> {
+    let series = rows(columns, 0, |summary, row| {
+        let Points(given) = summary else { return Err(summary.lacks("lttb")) };
+        let resolution = columns[1].as_primitive::<Int64Type>().value(row).max(0).cast_unsigned();
+        let mut all = points::Points { points: given.points, ..points::Points::with_resolution(resolution, least)? };
+        all.sort();
+        Ok(Some(Points(resample(&all)).bytes()))
+    })?;
+    Ok(Arc::new(series.into_iter().collect::<BinaryArray>()))
+}
+
+/// Each point but the first, with its change since the one before.
+fn differences(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let series = rows(columns, 0, |summary, _| {
+        let Points(given) = summary else { return Err(summary.lacks("delta")) };
+        let changes = given.points.windows(2).map(|pair| Point { value: pair[1].value - pair[0].value, ..pair[1] });
+        Ok(Some(Points(points::Points { points: changes.collect(), ..points::Points::default() }).bytes()))
+    })?;
+    Ok(Arc::new(series.into_iter().collect::<BinaryArray>()))
 }
 
 fn integral(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -226,18 +294,16 @@ fn percentile_rank(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn times(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    typed(Kind::Timestamptzs, &lists::<TimestampMicrosecondType>(&columns[0], |point| point.time)?)
+    typed(Kind::Timestamptzs, &parts::<TimestampMicrosecondType>(columns, |point| point.time)?)
 }
 
 fn values(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    lists::<Float64Type>(&columns[0], |point| point.value)
+    parts::<Float64Type>(columns, |point| point.value)
 }
 
-fn lists<T: ArrowPrimitiveType>(summaries: &ArrayRef, part: fn(Point) -> T::Native) -> Result<ArrayRef> {
-    let list = |mut bytes: &[u8]| match Summary::read(&mut bytes)? {
-        Points(all) => Ok(all.points.into_iter().map(part).map(Some)),
+fn parts<T: ArrowPrimitiveType>(columns: &[ArrayRef], part: fn(Point) -> T::Native) -> Result<ArrayRef> {
+    lists::<T>(columns, |summary| match summary {
+        Points(all) => Ok(all.points.into_iter().map(part).map(Some).collect()),
         other => Err(other.lacks("unnest")),
-    };
-    let lists = summaries.as_binary::<i32>().iter().map(|bytes| bytes.map(list).transpose());
-    Ok(Arc::new(ListArray::from_iter_primitive::<T, _, _>(lists.collect::<Result<Vec<_>>>()?)))
+    })
 }

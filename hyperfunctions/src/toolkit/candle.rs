@@ -1,7 +1,5 @@
 //! `candlestick_agg`: the first, highest, lowest and last price of trades, and their volume.
 
-use std::cmp::{max_by, min_by};
-
 use prost::Message;
 
 use super::points::Point;
@@ -36,14 +34,24 @@ impl Candle {
         }
     }
 
-    /// Ties are broken by time and price, so that the order of the rows does not matter.
+    /// A period that is summarized already. Its trades count with their typical price.
+    pub(super) fn of_period(time: i64, prices: [f64; 4], volume: Option<f64>) -> Self {
+        let [open, high, low, close] = prices.map(|value| Point { time, value });
+        let typical = (high.value + low.value + close.value) / 3.0;
+        Self { open, high, low, close, volume, turnover: typical * volume.unwrap_or(0.0) }
+    }
+
+    /// Of trades at one time, the first row opens and closes. NaN is neither high nor low beside a number.
     pub(super) fn merged(self, other: Self) -> Self {
-        let by_time = |a: &Point, b: &Point| a.time.cmp(&b.time).then(a.value.total_cmp(&b.value));
+        let extreme = |own: Point, next: Point, is_beyond: bool| {
+            let is_earlier = next.value == own.value && next.time < own.time;
+            if is_beyond || is_earlier || (own.value.is_nan() && !next.value.is_nan()) { next } else { own }
+        };
         Self {
-            open: min_by(self.open, other.open, by_time),
-            high: max_by(self.high, other.high, |a, b| a.value.total_cmp(&b.value).then(by_time(b, a))),
-            low: min_by(self.low, other.low, |a, b| a.value.total_cmp(&b.value).then(by_time(a, b))),
-            close: max_by(self.close, other.close, by_time),
+            open: if other.open.time < self.open.time { other.open } else { self.open },
+            high: extreme(self.high, other.high, other.high.value > self.high.value),
+            low: extreme(self.low, other.low, other.low.value < self.low.value),
+            close: if other.close.time > self.close.time { other.close } else { self.close },
             volume: self.volume.zip(other.volume).map(|(own, more)| own + more),
             turnover: self.turnover + other.turnover,
         }
@@ -51,6 +59,6 @@ impl Candle {
 
     /// The average price, weighted by volume.
     pub(super) fn vwap(self) -> Option<f64> {
-        self.volume.filter(|volume| *volume > 0.0).map(|volume| self.turnover / volume)
+        self.volume.filter(|volume| *volume > 0.0 && self.turnover.is_finite()).map(|volume| self.turnover / volume)
     }
 }

@@ -44,6 +44,22 @@ impl Digest {
         Some(digest)
     }
 
+    /// Reads the text of TimescaleDB's toolkit: `(version:1,max_buckets:100,...,centroids:[(mean:0.5,weight:2),...])`.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (head, clusters) = text.strip_suffix(")])")?.split_once(",centroids:[(")?;
+        let field = |fields: &str, name: &str| -> Option<f64> {
+            fields.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix(':'))?.parse().ok()
+        };
+        let cluster = |text: &str| Some(Cluster { mean: field(text, "mean")?, count: field(text, "weight")? as u64 });
+        Some(Self {
+            size: field(head, "max_buckets")? as u64,
+            clusters: clusters.split("),(").map(cluster).collect::<Option<_>>()?,
+            sum: field(head, "sum")?,
+            min: field(head, "min")?,
+            max: field(head, "max")?,
+        })
+    }
+
     pub(super) fn is_valid(&self) -> bool {
         self.size > 0 && !self.clusters.is_empty() && self.clusters.iter().all(|cluster| cluster.count > 0)
     }

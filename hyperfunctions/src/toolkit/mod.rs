@@ -1,5 +1,5 @@
 //! The functions of TimescaleDB's toolkit. An aggregate makes a summary, `rollup` joins summaries, and accessors read
-//! them: `rate(counter_agg(time, value))`. A summary is a `bytea`, so tables and continuous aggregates can store it.
+//! them: `rate(counter_agg(time, value))`. A summary is held as bytes, so tables and continuous aggregates can store it.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -11,11 +11,18 @@ mod distinct;
 mod sketch;
 mod digest;
 mod states;
+mod heartbeats;
+mod extremes;
+mod frequencies;
+mod smoothing;
 mod summary;
 mod reading;
 mod accessors;
 mod edges;
 mod timelines;
+mod liveness;
+mod rankings;
+mod makers;
 mod aggregates;
 
 use std::sync::Arc;
@@ -25,5 +32,6 @@ pub(crate) use aggregates::aggregates;
 use datafusion::logical_expr::ScalarUDF;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    [accessors::functions(), edges::functions(), timelines::functions()].concat()
+    [accessors::functions(), edges::functions(), timelines::functions(), liveness::functions(), rankings::functions()]
+        .concat()
 }

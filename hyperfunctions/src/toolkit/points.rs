@@ -2,12 +2,13 @@
 
 use datafusion::common::Result;
 use meridian_proto::packed::range::{self, Bound, Range, Side};
-use meridian_proto::sqlstate::INVALID_BINARY_REPRESENTATION;
+use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE};
 use prost::Message;
 
 use crate::failures::refusal;
 
 pub(super) const US_PER_SECOND: f64 = 1e6;
+pub(super) const LTTB_POINTS_MIN: u64 = 3;
 
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Point {
@@ -24,7 +25,7 @@ pub(super) struct Points {
     /// Method of `time_weight`.
     #[prost(bool, tag = "2")]
     pub is_linear: bool,
-    /// Number of points that `lttb` keeps.
+    /// Number of points that `lttb` or `asap_smooth` aims at.
     #[prost(uint64, tag = "3")]
     pub resolution: u64,
     /// Bounds of `counter_agg` and `gauge_agg`.
@@ -85,8 +86,21 @@ impl Point {
 }
 
 impl Points {
-    /// Sorts by time. Of several points at one time, the least is kept.
+    /// The parameters of `lttb` or `asap_smooth`, which need at least `least` points.
+    pub(super) fn with_resolution(resolution: u64, least: u64) -> Result<Self> {
+        if resolution < least {
+            return Err(refusal(INVALID_PARAMETER_VALUE, format!("resolution must be greater than {}", least - 1)));
+        }
+        Ok(Self { resolution, ..Self::default() })
+    }
+
+    /// Points of one time stay in the order of their rows.
     pub(super) fn sort(&mut self) {
+        self.points.sort_by_key(|point| point.time);
+    }
+
+    /// Sorts by time, and keeps the least value of each time. A value's course cannot have two.
+    pub(super) fn sort_distinct(&mut self) {
         self.points.sort_unstable_by(|a, b| a.time.cmp(&b.time).then(a.value.total_cmp(&b.value)));
         self.points.dedup_by_key(|point| point.time);
     }
@@ -96,7 +110,7 @@ impl Points {
     pub(super) fn downsampled(&self) -> Self {
         let (all, wanted) = (&self.points, self.resolution as usize);
         if all.len() <= wanted || wanted < 3 {
-            return self.clone();
+            return Self { points: all.clone(), ..Self::default() };
         }
         let border = |run: usize| (1 + run * (all.len() - 2) / (wanted - 2)).min(all.len());
         let mut points = vec![all[0]];

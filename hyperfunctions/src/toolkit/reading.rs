@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, PrimitiveArray};
+use arrow::array::{Array, ArrayRef, AsArray, ListArray, PrimitiveArray};
 use arrow::compute::cast;
-use arrow::datatypes::{ArrowPrimitiveType, IntervalMonthDayNanoType, TimestampMicrosecondType};
+use arrow::datatypes::{ArrowPrimitiveType, IntervalMonthDayNano, IntervalMonthDayNanoType, TimestampMicrosecondType};
 use datafusion::common::Result;
 use meridian_proto::nan::OneNan;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
+use meridian_proto::time::US_PER_DAY;
 use meridian_proto::zone::Zone;
 
 use super::summary::Summary;
@@ -16,7 +17,7 @@ use crate::form::{Kind, all_valid, texts_of};
 use crate::time::bucket::{add_interval_in, out_of_range};
 use crate::time::times::parse_zone;
 
-/// Reads the summaries in the column at `place`. A row with any NULL gives NULL.
+/// Reads the summaries in the column at `place`. A row with any NULL, or a summary of only NULLs, gives NULL.
 pub(super) fn each<T: ArrowPrimitiveType>(
     columns: &[ArrayRef],
     place: usize,
@@ -33,9 +34,25 @@ pub(super) fn rows<T>(
     read: impl Fn(Summary, usize) -> Result<Option<T>>,
 ) -> Result<Vec<Option<T>>> {
     let summaries = columns[place].as_binary::<i32>();
-    let value =
-        |row| if all_valid(columns, row) { read(Summary::read(&mut summaries.value(row))?, row) } else { Ok(None) };
+    let value = |row| match all_valid(columns, row).then(|| Summary::read(&mut summaries.value(row))).transpose()? {
+        Some(summary) if !summary.has_only_nulls() => read(summary, row),
+        _ => Ok(None),
+    };
     (0..summaries.len()).map(value).collect()
+}
+
+/// An array for each summary of the first column.
+pub(super) fn lists<T: ArrowPrimitiveType>(
+    columns: &[ArrayRef],
+    list: impl Fn(Summary) -> Result<Vec<Option<T::Native>>>,
+) -> Result<ArrayRef> {
+    let lists = rows(columns, 0, |summary, _| list(summary).map(Some))?;
+    Ok(Arc::new(ListArray::from_iter_primitive::<T, _, _>(lists)))
+}
+
+/// Whole days are days, as in the difference of two times.
+pub(super) fn interval_of(us: i64) -> IntervalMonthDayNano {
+    IntervalMonthDayNano::new(0, (us / US_PER_DAY) as i32, us % US_PER_DAY * 1000)
 }
 
 pub(super) fn summary_at(column: &ArrayRef, row: usize) -> Result<Option<Summary>> {

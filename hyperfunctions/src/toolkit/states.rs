@@ -77,15 +77,14 @@ impl Timeline {
         Err(refusal(INVALID_PARAMETER_VALUE, format!("the states of this state_agg are {has}, not {lacks}")))
     }
 
-    /// The timeline of a whole bucket, which begins with the last state of the bucket before.
+    /// The timeline of a whole bucket, which begins with the last state of the bucket before. A bucket
+    /// without periods stays in that state.
     pub(super) fn interpolated(self, start: i64, end: i64, before: Option<Self>) -> Result<Self> {
-        let before = before.map(|before| before.with_integers(self.has_integers())).transpose()?;
+        let fitting = |of: Self| if self.periods.is_empty() { Ok(of) } else { of.with_integers(self.has_integers()) };
+        let before = before.map(fitting).transpose()?;
         let mut whole = Self::default();
         if let Some(last) = before.and_then(|mut before| before.periods.pop()) {
-            if last.end > start {
-                return Err(refusal(INVALID_PARAMETER_VALUE, "the previous summary must end before the start"));
-            }
-            let is_late = self.ends().is_some_and(|(first, _)| start < first);
+            let is_late = self.ends().is_none_or(|(first, _)| start < first);
             whole.extend(is_late.then_some(Period { start, end: start, ..last }));
         }
         whole.extend(self.periods);

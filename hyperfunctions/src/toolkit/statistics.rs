@@ -7,7 +7,7 @@ use prost::Message;
 
 use crate::aggregate::deviations::Moments;
 
-/// The moments of at least one value.
+/// The moments of some values. The default is that of only NULLs.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Statistics {
     #[prost(double, tag = "1")]
@@ -30,7 +30,7 @@ pub(super) struct Shape {
     pub fourths: f64,
 }
 
-/// The moments of at least one pair.
+/// The moments of some pairs.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Pairs {
     #[prost(message, required, tag = "1")]
@@ -52,6 +52,9 @@ impl Statistics {
     }
 
     pub(super) fn merged(self, other: Self) -> Result<Self> {
+        if self.count == 0.0 || other.count == 0.0 {
+            return Ok(if self.count == 0.0 { other } else { self });
+        }
         let mut moments = self.moments();
         if other.count == 1.0 { moments.add(other.sum) } else { moments.merge(other.moments()) }?;
         Ok(Self { count: moments.count, sum: moments.sum, squares: moments.squares, shape: self.shape_with(other) })
@@ -84,6 +87,9 @@ impl Pairs {
     }
 
     pub(super) fn merged(self, other: Self) -> Result<Self> {
+        if self.x.count == 0.0 || other.x.count == 0.0 {
+            return Ok(if self.x.count == 0.0 { other } else { self });
+        }
         let weight = self.x.count * other.x.count / (self.x.count + other.x.count);
         let between = (other.x.mean() - self.x.mean()) * (other.y.mean() - self.y.mean()) * weight;
         let products = self.products + other.products + between;

@@ -10,11 +10,17 @@ use super::candle::Candle;
 use super::courses::{Counter, Weighted};
 use super::digest::Digest;
 use super::distinct::{Distinct, PRECISIONS};
+use super::extremes::Extremes;
+use super::frequencies::Frequencies;
+use super::heartbeats::{Heartbeats, Span};
 use super::points::{Bounds, Point, Points};
 use super::sketch::Sketch;
 use super::states::Timeline;
 use super::statistics::{Pairs, Statistics};
 use crate::failures::refusal;
+
+/// The start of a summary as TimescaleDB's toolkit writes it. No message of ours has such a first tag.
+pub(super) const TOOLKIT_TEXT: &[u8] = b"(version:1,";
 
 #[derive(Clone, PartialEq, Oneof)]
 pub(super) enum Summary {
@@ -41,11 +47,17 @@ pub(super) enum Summary {
     /// The unsorted rows of an unfinished `state_agg`.
     #[prost(message, tag = "11")]
     StateRows(Timeline),
+    #[prost(message, tag = "12")]
+    Heartbeats(Heartbeats),
+    #[prost(message, tag = "13")]
+    Extremes(Extremes),
+    #[prost(message, tag = "14")]
+    Frequencies(Frequencies),
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Envelope {
-    #[prost(oneof = "Summary", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "Summary", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     summary: Option<Summary>,
 }
 
@@ -64,12 +76,16 @@ impl Summary {
 
     /// Reads the next summary.
     pub(super) fn read(bytes: &mut &[u8]) -> Result<Self> {
-        let summary = Envelope::decode_length_delimited(bytes).ok().and_then(|envelope| envelope.summary);
+        let summary = match bytes.starts_with(TOOLKIT_TEXT) {
+            true => std::str::from_utf8(std::mem::take(bytes)).ok().and_then(Digest::parse).map(Self::Digest),
+            false => Envelope::decode_length_delimited(bytes).ok().and_then(|envelope| envelope.summary),
+        };
         let is_valid = |summary: &Self| match summary {
             Self::Sketch(sketch) => sketch.is_valid(),
             Self::Distinct(distinct) => PRECISIONS.contains(&distinct.precision),
             Self::Digest(digest) => digest.is_valid(),
             Self::Timeline(timeline) | Self::StateRows(timeline) => !timeline.periods.is_empty(),
+            Self::Heartbeats(of) => of.live.windows(2).all(|pair| pair[0].end < pair[1].start),
             _ => true,
         };
         summary.filter(is_valid).ok_or_else(|| refusal(INVALID_BINARY_REPRESENTATION, "the value is not a summary"))
@@ -115,8 +131,11 @@ impl Summary {
             }
             (Self::StateRows(own), Self::StateRows(next)) => own.periods.extend(next.periods),
             (Self::Sketch(own), Self::Sketch(next)) if own.has_parameters_of(&next) => own.join(next),
-            (Self::Distinct(own), Self::Distinct(next)) if own.precision == next.precision => {
-                next.registers.into_iter().for_each(|register| own.raise(register));
+            (Self::Distinct(own), Self::Distinct(next)) if own.has_parameters_of(&next) => own.join(next),
+            (Self::Heartbeats(own), Self::Heartbeats(next)) if own.liveness == next.liveness => own.join(next),
+            (Self::Extremes(own), Self::Extremes(next)) if own.has_parameters_of(&next) => own.extend(next.entries),
+            (Self::Frequencies(own), Self::Frequencies(next)) if (own.wanted, own.skew) == (next.wanted, next.skew) => {
+                own.join(next)
             }
             (Self::Candle(own), Self::Candle(next)) => *own = own.merged(next),
             (Self::Points(own), Self::Points(next)) => {
@@ -133,11 +152,28 @@ impl Summary {
         Ok(())
     }
 
+    /// Drops what the summary has kept only to join others faster.
+    pub(super) fn compact(&mut self) {
+        match self {
+            Self::Digest(digest) => digest.compress(),
+            Self::Extremes(extremes) => extremes.compact(),
+            Self::Frequencies(frequencies) => frequencies.compact(),
+            _ => {}
+        }
+    }
+
+    pub(super) fn has_only_nulls(&self) -> bool {
+        matches!(self, Self::Statistics(of) | Self::Pairs(Pairs { x: of, .. }) if of.count == 0.0)
+    }
+
     /// The memory outside of the value, unless it is that of a timeline, which takes long to count.
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Self::Sketch(sketch) => sketch.heap_bytes(),
-            Self::Distinct(distinct) => distinct.registers.capacity() * size_of::<u32>(),
+            Self::Distinct(distinct) => distinct.heap_bytes(),
+            Self::Heartbeats(heartbeats) => heartbeats.live.capacity() * size_of::<Span>(),
+            Self::Extremes(extremes) => extremes.heap_bytes(),
+            Self::Frequencies(frequencies) => frequencies.heap_bytes(),
             Self::Points(all) => all.points.capacity() * size_of::<Point>(),
             Self::Digest(digest) => digest.heap_bytes(),
             _ => 0,
@@ -159,6 +195,9 @@ impl Summary {
             Self::Points(_) => "timevector_tstz_f64",
             Self::Timeline(_) => "stateagg",
             Self::StateRows(_) => "internal",
+            Self::Heartbeats(_) => "heartbeatagg",
+            Self::Extremes(extremes) => extremes.type_name(),
+            Self::Frequencies(_) => "spacesavingaggregate",
         }
     }
 

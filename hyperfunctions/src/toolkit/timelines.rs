@@ -3,17 +3,13 @@
 use std::sync::Arc;
 
 use arrow::array::{
-    Array, ArrayRef, AsArray, BinaryArray, IntervalMonthDayNanoArray, ListArray, ListBuilder, StringArray,
-    StringBuilder,
+    Array, ArrayRef, AsArray, BinaryArray, IntervalMonthDayNanoArray, ListBuilder, StringArray, StringBuilder,
 };
-use arrow::datatypes::{
-    ArrowPrimitiveType, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, TimestampMicrosecondType,
-};
+use arrow::datatypes::{ArrowPrimitiveType, Int64Type, IntervalMonthDayNanoType, TimestampMicrosecondType};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_proto::time::US_PER_DAY;
 
-use super::reading::{each, rows, span_at, summary_at, time_at, typed};
+use super::reading::{self, each, interval_of, rows, span_at, summary_at, time_at, typed};
 use super::states::{Period, State, Timeline};
 use super::summary::Summary;
 use crate::form::Kind::{self, BigInt, Bytes, Interval, Text, Timestamptz};
@@ -91,11 +87,6 @@ fn duration_in(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new((0..columns[0].len()).map(duration).collect::<Result<IntervalMonthDayNanoArray>>()?))
 }
 
-/// Whole days are days, as in the difference of two times.
-fn interval_of(us: i64) -> IntervalMonthDayNano {
-    IntervalMonthDayNano::new(0, (us / US_PER_DAY) as i32, us % US_PER_DAY * 1000)
-}
-
 fn text_at(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let states = rows(columns, 0, |summary, row| {
         Ok(timeline(summary, "state_at")?.with_integers(false)?.state_at(time_at(&columns[1], row)))
@@ -111,28 +102,32 @@ fn number_at(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn interpolated(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let read = |summary| timeline(summary, "interpolated_state_timeline");
-    changed(&columns[..3], |summary, row| {
+    let read = |place: usize, row: usize| {
+        summary_at(&columns[place], row)?.map(|summary| timeline(summary, "interpolated_state_timeline")).transpose()
+    };
+    let whole = |row: usize| {
+        if !all_valid(&columns[1..3], row) {
+            return Ok(None);
+        }
         let (start, end) = span_at(&columns[1], &columns[2], columns.get(4), row)?;
-        read(summary)?.interpolated(start, end, summary_at(&columns[3], row)?.map(read).transpose()?)
-    })
+        Ok(bytes_of(read(0, row)?.unwrap_or_default().interpolated(start, end, read(3, row)?)?))
+    };
+    Ok(Arc::new((0..columns[0].len()).map(whole).collect::<Result<BinaryArray>>()?))
 }
 
 fn periods_in(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    changed(columns, |summary, row| {
+    let timelines = rows(columns, 0, |summary, row| {
         let state = state_in(&columns[1], row);
         let mut timeline = timeline(summary, "state_periods")?.with_integers(state.number.is_some())?;
         timeline.periods.retain(|period| period.state == state);
-        Ok(timeline)
-    })
+        Ok(bytes_of(timeline))
+    })?;
+    Ok(Arc::new(timelines.into_iter().collect::<BinaryArray>()))
 }
 
 /// A timeline without periods is NULL.
-fn changed(columns: &[ArrayRef], change: impl Fn(Summary, usize) -> Result<Timeline>) -> Result<ArrayRef> {
-    let timelines = rows(columns, 0, |summary, row| {
-        Ok(Some(change(summary, row)?).filter(|of| !of.periods.is_empty()).map(|of| Summary::Timeline(of).bytes()))
-    })?;
-    Ok(Arc::new(timelines.into_iter().collect::<BinaryArray>()))
+fn bytes_of(timeline: Timeline) -> Option<Vec<u8>> {
+    (!timeline.periods.is_empty()).then(|| Summary::Timeline(timeline).bytes())
 }
 
 type States = fn(&Timeline) -> Vec<&State>;
@@ -173,6 +168,5 @@ fn lists<T: ArrowPrimitiveType>(
     columns: &[ArrayRef],
     list: impl Fn(Timeline) -> Result<Vec<Option<T::Native>>>,
 ) -> Result<ArrayRef> {
-    let lists = rows(columns, 0, |summary, _| list(timeline(summary, "state_timeline")?).map(Some))?;
-    Ok(Arc::new(ListArray::from_iter_primitive::<T, _, _>(lists)))
+    reading::lists::<T>(columns, |summary| list(timeline(summary, "state_timeline")?))
 }

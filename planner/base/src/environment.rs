@@ -15,6 +15,18 @@ use crate::outcome::{Notice, Notices};
 use crate::sequences::Sequences;
 use crate::settings::Settings;
 
+/// SET ROLE for a function.
+pub trait RoleSwitch: Send + Sync {
+    /// Gives the session a role of which its user is a member, or with `None` that user again.
+    fn set_role(&self, settings: &mut Settings, role: Option<&str>, local: bool) -> Result<(), SqlError>;
+}
+
+impl std::fmt::Debug for dyn RoleSwitch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RoleSwitch")
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Environment {
     /// Settings, shared with the session because `set_config` changes them.
@@ -29,6 +41,8 @@ pub struct Environment {
     pub user: String,
     /// The role that the session belongs to.
     pub session_user: String,
+    /// Decides on `set_config('role', ...)`; `None` within a routine that has its owner's privileges.
+    pub roles: Option<Arc<dyn RoleSwitch>>,
     pub database: String,
     pub database_id: DatabaseId,
     pub pid: i32,

@@ -31,6 +31,7 @@ pub fn environment(zone: &str) -> Arc<Environment> {
         read_only: false,
         user: "meridian".to_owned(),
         session_user: "meridian".to_owned(),
+        roles: None,
         database: "meridian".to_owned(),
         database_id: meridian_proto::DatabaseId::MAIN,
         pid: 7,

@@ -6,6 +6,7 @@
 pub mod at_once;
 pub mod error;
 pub mod catalog_types;
+pub mod summary_types;
 pub mod typed_values;
 pub mod wire_type;
 pub mod copy_file;
@@ -24,10 +25,10 @@ pub mod table_locks;
 pub mod notifications;
 pub mod password;
 pub mod schedule;
-pub mod evaluation;
 pub mod sequences;
 pub mod missing;
 pub mod errors;
+pub mod evaluation;
 pub mod environment;
 pub mod role_memory;
 

@@ -102,6 +102,8 @@ struct MissingFeature {
     instead: &'static str,
 }
 
+pub const INSTEAD_OF_TEXT_SEARCH: &str = "Search with LIKE, ILIKE or a regular expression.";
+
 const FEATURES: [MissingFeature; 6] = [
     MissingFeature {
         name: "pgcrypto",
@@ -152,7 +154,7 @@ const FEATURES: [MissingFeature; 6] = [
             ts_headline ts_lexize ts_parse ts_rank ts_rank_cd ts_rewrite ts_stat ts_token_type tsvector_to_array \
             websearch_to_tsquery",
         types: "tsquery tsvector",
-        instead: "Search with LIKE, ILIKE or a regular expression.",
+        instead: INSTEAD_OF_TEXT_SEARCH,
     },
 ];
 
@@ -174,6 +176,16 @@ pub fn is_missing(name: &str) -> Option<SqlError> {
         SqlError::unsupported(format!("function {name} is not supported yet"))
             .with_hint("PostgreSQL has this function, Meridian does not. No cast will help.")
     })
+}
+
+/// The error for a binary operator that only an extension has.
+pub fn missing_operator(symbol: &str, is_of_texts: bool) -> Option<SqlError> {
+    let (name, symbols) = match is_of_texts {
+        true => ("pg_trgm", "% <% %> <<% %>> <-> <<-> <->> <<<-> <->>>"),
+        false => ("btree_gist", "<->"),
+    };
+    let feature = FEATURES.iter().find(|feature| feature.name == name && lists(symbols, symbol))?;
+    Some(feature.error("operator", symbol))
 }
 
 /// The error for a type that Meridian lacks; `None` if PostgreSQL lacks it too. The name may have a length.

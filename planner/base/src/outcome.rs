@@ -16,6 +16,7 @@ use meridian_proto::sqlstate::OUT_OF_MEMORY;
 use crate::catalog_types::CatalogType;
 use crate::copy_file::ParquetOptions;
 use crate::error::SqlError;
+use crate::summary_types::SummaryType;
 use crate::wire_type::WireType;
 
 /// The batches of a result. Dropping the stream cancels the statement on all nodes.
@@ -30,6 +31,8 @@ pub struct OutputColumn {
     pub catalog_type: Option<CatalogType>,
     /// OID of the column's enum type or array of enums, whose values are stored as texts.
     pub enum_oid: Option<u32>,
+    /// Type of the summaries that a `bytea` column has.
+    pub summary_type: Option<SummaryType>,
     /// Type of the records, or arrays of records, that the column has as strings for want of a composite type.
     pub record_type: Option<SqlType>,
     /// Type on the wire, if its binary form is not that of `sql_type`.

@@ -46,6 +46,7 @@ pub fn context_of(from: &Type, to: &Type) -> Option<Context> {
             }
         }
         (Catalog(CatalogType::Char | CatalogType::NodeTree), Text) | (Time, Interval) => Implicit,
+        (Type::Summary(_), Type::Bytea) => Implicit,
         (Text | Type::Varchar, Catalog(CatalogType::Regclass)) => Implicit,
         (Text | Type::Varchar | Type::Char, Catalog(CatalogType::Char)) => Assignment,
         (Int2 | Int4 | Int8, to) if to.is_oid() => Implicit,
@@ -59,6 +60,7 @@ pub fn context_of(from: &Type, to: &Type) -> Option<Context> {
         (Type::Packed(Packed::Inet), Type::Packed(Packed::Cidr)) | (Type::Json, Jsonb) | (Jsonb, Type::Json) => {
             Assignment
         }
+        (Type::Packed(range), Type::Packed(multirange)) if multirange.range() == Some(*range) => Explicit,
         (Int4, Bool) | (Bool, Int4) | (Jsonb, Bool) => Explicit,
         (Jsonb, to) if is_number(to) => Explicit,
         (Date, Time) => return None,
@@ -78,6 +80,8 @@ pub fn extension_of(from: &Type, to: &Type) -> Option<Context> {
         // These are held as texts, and clients get their parameters described as texts.
         (Type::Enum(_) | Catalog(CatalogType::Void), Type::Text) => Context::Implicit,
         (Type::Text | Type::Varchar, Type::Enum(_)) => Context::Assignment,
+        // Released versions stored summaries as bytea, and clients still get them so.
+        (Bytea, Type::Summary(_)) => Context::Implicit,
         // Results have the rows of tables as texts.
         (Type::Text, Type::Record(row)) if row.name.is_some() && row.composite.is_none() => Context::Implicit,
         // The functions that return json now returned jsonb.
@@ -167,7 +171,7 @@ fn common_of(first: &Type, next: &Type) -> Option<Type> {
         _ => {
             // Values that are held alike have met in released versions: "char" with text, or oid with numeric.
             let meets = |to: &&Type| [first, next].iter().all(|of| is_allowed(of, to, Context::Implicit));
-            [Type::Text, Type::Int8, Type::Jsonb, Type::Text.array()].iter().find(meets).cloned()
+            [Type::Text, Type::Int8, Type::Jsonb, Type::Bytea, Type::Text.array()].iter().find(meets).cloned()
         }
     }
 }

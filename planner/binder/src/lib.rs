@@ -25,6 +25,8 @@ pub mod binder;
 pub mod print;
 pub mod arbiters;
 
+pub use self::overloads::overload_for;
+
 type Result<T> = std::result::Result<T, meridian_planner_base::error::SqlError>;
 
 /// Runs one level of a recursion over a tree, on a new stack if the thread's own is nearly full.

@@ -9,7 +9,7 @@ use meridian_proto::sqlstate::DATATYPE_MISMATCH;
 use meridian_proto::zone::Zone;
 
 use crate::casts::{Context, common_type, is_allowed, is_implicit};
-use crate::registry::{Absent, Function, Pattern};
+use crate::registry::{Absent, Function, Kind, Pattern};
 use crate::tree::{Expr, Node};
 use crate::types::{Category, Field, Type};
 
@@ -86,6 +86,19 @@ pub(crate) fn choose<'a>(functions: &'a [Arc<Function>], arguments: &Arguments, 
         Ok([(candidate, instance)]) => Choice::One(candidate, instance),
         Err(several) => Choice::Several(several),
     }
+}
+
+/// The scalar function that takes values of these types, and the type of its result.
+#[must_use]
+pub fn overload_for(functions: &[Arc<Function>], given: &[Type]) -> Option<(Arc<Function>, Type)> {
+    let values = given.iter().map(|of| Expr::new(Node::Parameter(0), of.clone())).collect();
+    let Choice::One(Candidate { function, .. }, instance) =
+        choose(functions, &Arguments { values, ..Arguments::default() }, Casts::Strict)
+    else {
+        return None;
+    };
+    let is_scalar = function.kind == Kind::Scalar && !function.returns_set && instance.result != Type::Unknown;
+    is_scalar.then(|| (Arc::clone(function), instance.result))
 }
 
 /// Whether the types match without a cast. An operator takes an unknown operand for the type of the other.

@@ -9,11 +9,12 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, LazyLock};
 
 pub use self::function::{
-    Absent, Comparison, Function, Handle, Implementation, Kind, Parameter, Pattern, Special, Volatility,
+    Absent, Comparison, Function, Handle, Implementation, Kind, Parameter, Pattern, Special, Transition, Volatility,
 };
 
-const TABLES: [&str; 12] = [
+const TABLES: [&str; 15] = [
     include_str!("registry/operators.txt"),
+    include_str!("registry/operator_functions.txt"),
     include_str!("registry/numbers.txt"),
     include_str!("registry/texts.txt"),
     include_str!("registry/times.txt"),
@@ -21,8 +22,10 @@ const TABLES: [&str; 12] = [
     include_str!("registry/aggregates.txt"),
     include_str!("registry/json.txt"),
     include_str!("registry/packed.txt"),
+    include_str!("registry/multiranges.txt"),
     include_str!("registry/system.txt"),
     include_str!("registry/timescale.txt"),
+    include_str!("registry/toolkit.txt"),
     include_str!("registry/contrib.txt"),
     include_str!("registry/extensions.txt"),
 ];

@@ -9,6 +9,7 @@ use arrow::datatypes::{DataType, Field as ArrowField};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::{About, SqlError};
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
@@ -48,6 +49,7 @@ pub enum Type {
     Packed(Packed),
     /// A type of the catalogs, but none of their arrays.
     Catalog(CatalogType),
+    Summary(SummaryType),
     Enum(Arc<EnumType>),
     Array(Arc<Type>),
     Record(Arc<Record>),
@@ -348,7 +350,7 @@ impl Type {
             (Self::Time, _) => SqlType::Time,
             (Self::Interval, _) => SqlType::Interval,
             (Self::Uuid, _) => SqlType::Uuid,
-            (Self::Bytea, _) => SqlType::Bytea,
+            (Self::Bytea | Self::Summary(_), _) => SqlType::Bytea,
             (Self::Jsonb, _) => SqlType::Jsonb,
             (Self::Json, _) => SqlType::Json,
             (Self::Packed(of), _) => SqlType::Packed(*of),
@@ -393,6 +395,7 @@ impl Type {
                 (SqlType::Text, None)
             }
             Self::Catalog(own) => (SqlType::Text, Some(own.name().to_owned())),
+            Self::Summary(own) => (SqlType::Bytea, Some(own.path())),
             Self::Enum(own) => (SqlType::Text, Some(qualified(&own.namespace, &own.name))),
             Self::Array(element) => {
                 let (element, name) = element.in_routines(typmod);
@@ -414,6 +417,11 @@ impl Type {
             Self::Array(element) => CatalogType::parse(&format!("{}[]", element.catalog_type()?.name())),
             _ => None,
         }
+    }
+
+    #[must_use]
+    pub fn summary_type(&self) -> Option<SummaryType> {
+        if let Self::Summary(of) = self { Some(*of) } else { None }
     }
 
     /// OID of an enum type, or of its arrays.
@@ -462,6 +470,7 @@ impl fmt::Display for Type {
             Self::Unknown => f.write_str("unknown"),
             Self::Char => f.write_str("character"),
             Self::Catalog(of) => f.write_str(of.name()),
+            Self::Summary(of) => f.write_str(of.name()),
             Self::Enum(of) => f.write_str(&of.shown()),
             Self::Array(element) => write!(f, "{}[]", element.innermost()),
             Self::Record(record) if let Some(of) = &record.composite => f.write_str(&of.shown),
@@ -485,6 +494,7 @@ impl Field {
     pub fn of_arrow(field: &ArrowField, user_type: impl FnOnce(u32) -> Option<Type>) -> Self {
         let (of, typmod) = match (CatalogType::of_field(field), SqlType::of_field(field), Modifier::of_field(field)) {
             (Some(of), ..) if of.arrow() == *field.data_type() => (Type::of_catalog(of), None),
+            _ if let Some(of) = SummaryType::of_field(field) => (Type::Summary(of), None),
             (_, _, Some(Modifier::UserType(oid))) => {
                 let of = user_type(oid & !ARRAY_OID_BIT).unwrap_or(Type::Text);
                 (if oid & ARRAY_OID_BIT == 0 { of } else { of.array() }, None)

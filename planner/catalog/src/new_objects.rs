@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::{missing_type, unknown_type};
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_binder::types::{DomainType, Domains};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::continuous::INTERNAL;
+use meridian_proto::database::Database;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind};
@@ -20,16 +22,30 @@ use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 /// Types that values can have, but no column.
-const UNSTORED_TYPES: &str = "oid regproc regtype tid xid";
+const UNSTORED_TYPES: &str = "cid oid regclass regnamespace regproc regprocedure regrole regtype tid xid";
 
 impl StatementCatalog {
     pub fn schema(&self, name: &str) -> Option<Arc<Object>> {
         self.objects().into_iter().find(|object| object.kind == ObjectKind::Schema && object.name == name)
     }
 
+    /// Whether users can have objects in a schema of this name.
+    pub fn has_schema(&self, name: &str) -> bool {
+        if name == PUBLIC { self.database_now().has_public_schema } else { self.schema(name).is_some() }
+    }
+
+    /// The session's database, with the changes of its transaction.
+    pub fn database_now(&self) -> Database {
+        let id = self.view.current_database();
+        let mut database =
+            self.view.database(id).map_or_else(|| Database::new(id, ""), |stored| Database::clone(stored));
+        self.overlay.database_changes.iter().for_each(|change| database.change(change));
+        database
+    }
+
     /// The schema in which a new object is created. The role must be allowed to create objects there.
     pub fn namespace_for_new(&self, name: &Name) -> Result<String, SqlError> {
-        let is_there = |namespace: &&String| *namespace == PUBLIC || self.schema(namespace).is_some();
+        let is_there = |namespace: &&String| self.has_schema(namespace);
         let namespace = match &name.schema {
             Some(schema) if schema == TEMPORARY => self.overlay.temporary.as_ref(),
             // A dump has the tables of continuous aggregates there.
@@ -101,6 +117,12 @@ impl StatementCatalog {
             Some((oid, ObjectKind::Domain(domain))) => {
                 column.sql_type = domain.value.sql_type.clone();
                 Modifier::of_domain(oid, domain.value.base_modifier())
+            }
+            _ if let Some(summary) = SummaryType::find(name.schema.as_deref(), &name.name) => {
+                // The elements of an array are plain bytea.
+                column.sql_type = if is_array { SqlType::Array(Box::new(SqlType::Bytea)) } else { SqlType::Bytea };
+                column.modifier = (!is_array).then(|| summary.modifier());
+                return Ok(());
             }
             _ if self.resolve(name).is_some() => {
                 return Err(SqlError::unsupported(format!(

@@ -7,3 +7,4 @@ pub mod callee;
 pub mod hypertable_arguments;
 pub mod lookup;
 pub mod function;
+mod aggregate;

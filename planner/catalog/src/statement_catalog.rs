@@ -20,6 +20,7 @@ use meridian_planner_syntax::name::{Name, TEMPORARY};
 use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, Hypertable, Table, TableKind};
 use meridian_proto::command::Command;
 use meridian_proto::continuous::Progress;
+use meridian_proto::database::DatabaseChange;
 use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::role::{Access, AccessChange, ObjectName};
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
@@ -46,6 +47,7 @@ pub struct Overlay {
     /// Definitions of the created and altered tables.
     pub altered: BTreeMap<TableId, Arc<Table>>,
     pub comments: Vec<Comment>,
+    pub database_changes: Vec<DatabaseChange>,
     /// Changes of owners and privileges, with the OIDs of their objects.
     pub access: Vec<(u32, AccessChange)>,
     /// Progress of the continuous aggregates that the transaction has refreshed, by OID.
@@ -160,6 +162,7 @@ impl Overlay {
             && self.objects.is_empty()
             && self.dropped_objects.is_empty()
             && self.access.is_empty()
+            && self.database_changes.is_empty()
             && self.dropped_chunks.is_empty()
             && self.jobs.is_empty()
             && self.node.is_none()

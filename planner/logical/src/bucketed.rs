@@ -208,7 +208,7 @@ fn gather_factor(factor: &TableFactor, is_optional: bool, found: &mut Vec<Joined
     }
 }
 
-/// The time argument, if the expression is a call of `time_bucket`.
+/// The time argument, if the expression is a call of `time_bucket` or `time_bucket_ng`.
 fn bucketed_time(expr: &Expr) -> Option<&Expr> {
     let Expr::Function(ast::Function {
         name,
@@ -223,7 +223,7 @@ fn bucketed_time(expr: &Expr) -> Option<&Expr> {
     else {
         return None;
     };
-    function_name(name).filter(|name| name == "time_bucket")?;
+    function_name(name).filter(|name| ["time_bucket", "time_bucket_ng"].contains(&name.as_str()))?;
     let named = list.args.iter().find(|arg| argument_name(arg).as_deref() == Some("ts"));
     named.or(list.args.get(1)).and_then(argument_expr).map(bare)
 }

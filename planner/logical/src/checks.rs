@@ -8,6 +8,7 @@ use arrow::array::{Array, AsArray, RecordBatch};
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::types::Domains;
 use meridian_planner_syntax::routines::qualified;
@@ -50,6 +51,10 @@ impl RowCheck {
             if let Some(name) = column.user_type().and_then(|_| container_of_domains(column, planning, &domains)) {
                 // The cast fails for a part that violates its domain.
                 let text = format!("length(({}::{name})::text) >= 0", quote_identifier(&column.name));
+                checks.push(Self::compile("", &text, table, planning)?);
+            }
+            if column.domain_oid().and_then(SummaryType::of_oid).is_some() {
+                let text = format!("pg_catalog.check_summary({})", quote_identifier(&column.name));
                 checks.push(Self::compile("", &text, table, planning)?);
             }
             let Some(domain) = column.domain_oid().and_then(|oid| domains.by_oid(oid)) else { continue };

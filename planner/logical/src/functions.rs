@@ -8,6 +8,7 @@ pub mod convert;
 pub(crate) mod distinct_by;
 pub(crate) mod domains;
 pub(crate) mod enums;
+pub(crate) mod fold;
 pub(crate) mod frame_offsets;
 pub(crate) mod frames;
 pub mod identifiers;

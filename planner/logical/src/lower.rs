@@ -20,6 +20,7 @@ mod infinities;
 mod calls;
 mod choices;
 mod aggregates;
+mod folds;
 mod subplans;
 mod row_locks;
 mod subqueries;

@@ -132,7 +132,12 @@ impl RoutineInterpreter<'_> {
             let element = types::Type::Enum(self.executor.catalog().enums().by_oid(oid & !ARRAY_OID_BIT)?.clone());
             Some(if oid & ARRAY_OID_BIT == 0 { element } else { element.array() })
         });
-        let named = of_catalog.map(types::Type::of_catalog).or(of_enum).map(|bound| Type::of_bound(&bound, None));
+        let of_summary = column.summary_type.map(types::Type::Summary);
+        let named = of_catalog
+            .map(types::Type::of_catalog)
+            .or(of_enum)
+            .or(of_summary)
+            .map(|bound| Type::of_bound(&bound, None));
         let datum = Datum::new(values, named.unwrap_or_else(|| column.sql_type.clone().into()))?;
         let Some(record) = &column.record_type else { return Ok(datum) };
         // A record stays a string if no variable can hold one of its fields, such as an array of arrays.

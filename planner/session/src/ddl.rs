@@ -24,6 +24,7 @@ mod policies;
 mod alter_table;
 mod adopt_index;
 mod alter_object;
+mod schemas;
 mod validate_constraints;
 mod alter_column_type;
 mod comments;

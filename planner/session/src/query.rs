@@ -77,6 +77,7 @@ impl Session {
             read_only: self.is_read_only(),
             user: self.role_name(),
             session_user: self.settings().text("session_authorization").to_owned(),
+            roles: self.code.check_may_set_role("role").is_ok().then(|| Arc::clone(&self.gateway) as _),
             database: self.database.clone(),
             database_id: self.database_id(),
             pid: self.pid,

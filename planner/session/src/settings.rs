@@ -4,6 +4,7 @@ use std::sync::{Arc, PoisonError};
 
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use meridian_client::cluster::CatalogView;
+use meridian_planner_base::environment::RoleSwitch;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_base::settings::Settings;
@@ -11,6 +12,7 @@ use meridian_planner_catalog::actor::{Actor, role_id};
 use meridian_planner_syntax::statement::SetValue;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, NO_ACTIVE_SQL_TRANSACTION};
 
+use crate::context::GatewayContext;
 use crate::query::columns::{schema_of, text_column};
 use crate::session::Session;
 use crate::stream::ready;
@@ -75,7 +77,7 @@ impl Session {
         {
             return Arc::clone(actor);
         }
-        let actor = Arc::new(Actor::find(view, &name).unwrap_or_else(|| Actor::nobody(&name)));
+        let actor = Arc::new(actor_named(view, &name));
         *known = Some((view.version(), Arc::clone(&actor)));
         actor
     }
@@ -97,34 +99,40 @@ impl Session {
             SetValue::Value(value) if value == "none" && name == "role" => None,
             SetValue::Value(value) => Some(value.trim_matches('"').replace("\"\"", "\"")),
         };
+        if name == "role" {
+            self.gateway.set_role(&mut self.settings(), value.as_deref(), local)?;
+            return Ok(Outcome::Done { tag: "SET".to_owned() });
+        }
         if let Some(wanted) = &value {
-            let role = role_id(&view, wanted)?;
-            let by = if name == "role" {
-                self.settings().text("session_authorization").to_owned()
-            } else {
-                self.user.clone()
-            };
-            let actor = Actor::find(&view, &by).unwrap_or_else(|| Actor::nobody(&by));
-            let may = if name == "role" { actor.is_member(role) } else { actor.is_superuser || actor.role == role };
-            if !may {
-                let what = if name == "role" {
-                    format!("set role \"{wanted}\"")
-                } else {
-                    "set session authorization".to_owned()
-                };
-                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to {what}")));
+            let (role, actor) = (role_id(&view, wanted)?, actor_named(&view, &self.user));
+            if !actor.is_superuser && actor.role != role {
+                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied to set session authorization"));
             }
         }
         let mut settings = self.settings();
-        if name != "role" {
-            settings.assign("role", None, local);
-        }
         settings.assign(name, value, local);
-        drop(settings);
-        let is_superuser = self.actor(&view).is_superuser;
-        self.settings().assign("is_superuser", Some(if is_superuser { "on" } else { "off" }.to_owned()), local);
+        self.gateway.set_role(&mut settings, None, local)?;
         Ok(Outcome::Done { tag: "SET".to_owned() })
     }
+}
+
+impl RoleSwitch for GatewayContext {
+    fn set_role(&self, settings: &mut Settings, role: Option<&str>, local: bool) -> Result<(), SqlError> {
+        let (view, user) = (self.cluster.catalog.current(), settings.text("session_authorization").to_owned());
+        if let Some(wanted) = role
+            && !actor_named(&view, &user).is_member(role_id(&view, wanted)?)
+        {
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to set role \"{wanted}\"")));
+        }
+        let is_superuser = actor_named(&view, role.unwrap_or(&user)).is_superuser;
+        settings.assign("role", role.map(str::to_owned), local);
+        settings.assign("is_superuser", Some(if is_superuser { "on" } else { "off" }.to_owned()), local);
+        Ok(())
+    }
+}
+
+fn actor_named(view: &CatalogView, name: &str) -> Actor {
+    Actor::find(view, name).unwrap_or_else(|| Actor::nobody(name))
 }
 
 /// Whether a parameter decides what the session may do.

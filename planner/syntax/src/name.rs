@@ -35,7 +35,7 @@ impl Name {
         within_database(database, || Self::parse(text))
     }
 
-    pub(crate) fn to_tree(&self) -> ast::ObjectName {
+    pub fn to_tree(&self) -> ast::ObjectName {
         self.schema.iter().chain([&self.name]).map(|part| ident(part)).collect::<Vec<_>>().into()
     }
 

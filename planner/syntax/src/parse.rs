@@ -46,6 +46,7 @@ use crate::statements::{alter_table, create_table, databases, roles, sequences, 
 use crate::tokens::{Cursor, TextPosition, split, syntax_error, tokenize};
 use crate::trees::{parse_client_query, parse_query, parse_sql, parser_error};
 use crate::types::sql_type;
+use crate::unbuilt::{unbuilt, unbuilt_statement};
 
 /// Parses a text with any number of statements.
 pub fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
@@ -114,6 +115,9 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         Some(Token::LParen) => return query_statement(cursor),
         _ => return Err(cursor.error()),
     };
+    if let Some(form) = unbuilt_statement(cursor.rest()) {
+        return Err(unbuilt(form));
+    }
     if let Some(code) = CodeStatement::read(cursor, &word)? {
         return Ok(Statement::Code(code.into()));
     }

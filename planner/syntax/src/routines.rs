@@ -8,6 +8,7 @@ pub mod names;
 pub mod expressions;
 pub mod program;
 pub mod plpgsql;
+pub mod aggregate;
 pub mod routine;
 pub mod trigger;
 pub mod calls;

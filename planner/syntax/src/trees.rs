@@ -18,7 +18,7 @@ use crate::name::Name;
 use crate::query_spellings::respelled_queries;
 use crate::spellings::{keyword, respelled, restore_wildcards};
 use crate::tokens::{position_of, syntax_error, tokenize};
-use crate::unbuilt::unbuilt_form;
+use crate::unbuilt::{unbuilt, unbuilt_form};
 use crate::write_spellings::respelled_writes;
 
 /// Maximum depth of nested parentheses, subqueries and the like. sqlparser recurses on the stack.
@@ -148,7 +148,7 @@ pub(crate) fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserE
 
 fn error_at(text: &str, tokens: &[TokenWithSpan], token: &TokenWithSpan) -> SqlError {
     match tokens.iter().position(|other| other.span == token.span).and_then(|at| unbuilt_form(tokens, at)) {
-        Some(form) => SqlError::unsupported(format!("{form} is not supported")),
+        Some(form) => unbuilt(&form),
         None => syntax_error(text, Some(token)),
     }
 }

@@ -1,5 +1,7 @@
 //! Forms of PostgreSQL that the parser does not know. An error at one of them names the form, and blames no user.
 
+use meridian_planner_base::error::SqlError;
+use meridian_planner_base::missing::INSTEAD_OF_TEXT_SEARCH;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
@@ -7,8 +9,7 @@ use crate::query_spellings::{is_word, words};
 use crate::spellings::{is, keyword};
 
 /// The words after CREATE [OR REPLACE] for objects that Meridian lacks.
-const OBJECTS: [&str; 12] = [
-    "aggregate",
+const OBJECTS: [&str; 10] = [
     "cast",
     "conversion",
     "event",
@@ -18,7 +19,6 @@ const OBJECTS: [&str; 12] = [
     "rule",
     "statistics",
     "subscription",
-    "text",
     "transform",
 ];
 
@@ -40,6 +40,22 @@ const PHRASES: [(&[&str], &str); 12] = [
 
 const SET_OPERATORS: [Keyword; 3] = [Keyword::UNION, Keyword::INTERSECT, Keyword::EXCEPT];
 
+pub(crate) const TEXT_SEARCH: &str = "text search";
+pub(crate) const INHERITANCE: &str = "inheritance";
+pub(crate) const PARTITIONING: &str = "declarative partitioning";
+
+/// The error for a form, with what to use instead where there is something.
+pub(crate) fn unbuilt(form: &str) -> SqlError {
+    let error = SqlError::unsupported(format!("{form} is not supported"));
+    match form {
+        INHERITANCE => error
+            .with_hint("Use create_hypertable to partition by time, LIKE to copy columns, or a view with UNION ALL."),
+        PARTITIONING => error.with_hint("Use create_hypertable to partition by time."),
+        TEXT_SEARCH => error.with_hint(INSTEAD_OF_TEXT_SEARCH),
+        _ => error,
+    }
+}
+
 /// The form that begins at the token where the parser has failed.
 pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String> {
     let before = |back: usize| at.checked_sub(back).map_or(Keyword::NoKeyword, |at| keyword(&tokens[at]));
@@ -48,7 +64,7 @@ pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String
     if matches!(before(1), Keyword::CREATE | Keyword::REPLACE)
         && let Some(object) = OBJECTS.into_iter().find(|object| is_word(tokens, at, object))
     {
-        let rest = [("event", " TRIGGER"), ("recursive", " VIEW"), ("text", " SEARCH")];
+        let rest = [("event", " TRIGGER"), ("recursive", " VIEW")];
         let rest = rest.into_iter().find(|(first, _)| *first == object).map_or("", |(_, rest)| rest);
         return Some(format!("CREATE {}{rest}", object.to_ascii_uppercase()));
     }
@@ -84,7 +100,6 @@ pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String
         (_, [Keyword::SELECT, ..]) if before(2) == Keyword::SELECT && SET_OPERATORS.contains(&before(1)) => {
             "a set operation without columns"
         }
-        _ if before(0) == Keyword::INHERIT && has(Keyword::ALTER) && has(Keyword::TABLE) => "inheritance",
         (_, [Keyword::AS | Keyword::FROM, ..]) if is_in_call_as_table(&tokens[..at]) => {
             "a call with keywords among its arguments in FROM"
         }
@@ -92,6 +107,23 @@ pub(crate) fn unbuilt_form(tokens: &[TokenWithSpan], at: usize) -> Option<String
         _ => return None,
     };
     Some(form.to_owned())
+}
+
+/// The form of a whole statement that is out of scope, whatever follows its first words.
+pub(crate) fn unbuilt_statement(tokens: &[TokenWithSpan]) -> Option<&'static str> {
+    let has = |start: usize, words: &[&str]| (start..).zip(words).all(|(at, word)| is_word(tokens, at, word));
+    if has(1, &["text", "search"]) && ["create", "alter", "drop"].iter().any(|verb| has(0, &[verb])) {
+        return Some(TEXT_SEARCH);
+    }
+    let mut at = has(0, &["alter", "table"]).then_some(2)?;
+    at += if has(at, &["if", "exists"]) { 2 } else { 0 };
+    at += usize::from(has(at, &["only"])) + 1;
+    while is(tokens, at, &Token::Period) {
+        at += 2;
+    }
+    let is_partitioning = has(at, &["attach", "partition"]) || has(at, &["detach", "partition"]);
+    let is_inheritance = has(at, &["inherit"]) || has(at, &["no", "inherit"]);
+    is_partitioning.then_some(PARTITIONING).or(is_inheritance.then_some(INHERITANCE))
 }
 
 /// Whether the tokens end within the parentheses of a call such as `FROM CAST(1 AS text)`.

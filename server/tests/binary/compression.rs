@@ -257,11 +257,6 @@ async fn settings_are_checked_as_timescaledb_does() {
             "42601",
             "cannot use column \"time\" for both ordering and segmenting",
         ),
-        (
-            set(&format!("{on}.compress_chunk_time_interval = '1 day'")),
-            "0A000",
-            "parameter \"timescaledb.compress_chunk_time_interval\" is not supported",
-        ),
     ] {
         assert_eq!(sql.fail(&statement).await, (state.to_owned(), message.to_owned()), "{statement}");
     }

@@ -26,6 +26,11 @@ async fn uuids_with_times() {
 }
 
 #[tokio::test]
+async fn summaries_have_types_and_arrows() {
+    on_a_cluster(include_str!("hypertables/summary_types.sql")).await;
+}
+
+#[tokio::test]
 async fn summaries_on_one_node() {
     on_one_node(include_str!("hypertables/summaries.sql")).await;
 }

@@ -38,14 +38,21 @@ impl Binder<'_> {
             return Ok(value);
         }
         let (value, aggregate) = self.with_clauses(written)?;
-        match (aggregate, &written.over) {
-            (None, _) => self.plain_call(value),
-            (Some(function), Some(over)) => self.window(function, over, value),
-            (Some(aggregate), None) => match level_of(&aggregate) {
-                0 => self.add_aggregate(aggregate, value),
-                up => self.outer_aggregate(written, up),
-            },
+        let Some(mut aggregate) = aggregate else { return self.plain_call(value) };
+        if let (None, up @ 1..) = (&written.over, level_of(&aggregate)) {
+            return self.outer_aggregate(written, up);
         }
+        let finish = self.split_user_aggregate(&mut aggregate)?;
+        let result = finish.map(|call| (call, value.of.clone()));
+        let value = Expr { of: aggregate.result.clone(), ..value };
+        let value = match &written.over {
+            Some(over) => self.window(aggregate, over, value)?,
+            None => self.add_aggregate(aggregate, value)?,
+        };
+        Ok(match result {
+            Some((call, of)) => Expr::new(Node::Call(Call { arguments: vec![value], ..call }), of),
+            None => value,
+        })
     }
 
     /// Binds a call. For an aggregate or a window function the expression only has the result's type.
@@ -162,7 +169,8 @@ impl Binder<'_> {
         let value = self.function(written);
         self.levels.extend(inner);
         let mut value = value?;
-        if let Node::Aggregate { up: level, .. } = &mut value.node {
+        let state = if let Node::Call(finish) = &mut value.node { &mut finish.arguments[0] } else { &mut value };
+        if let Node::Aggregate { up: level, .. } = &mut state.node {
             *level += up;
         }
         Ok(value)

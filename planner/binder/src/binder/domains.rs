@@ -82,6 +82,8 @@ impl Binder<'_> {
             returns_set: false,
             volatility: body.targets.iter().map(Expr::volatility).fold(Volatility::Immutable, Volatility::max),
             is_extension: false,
+            is_strict: false,
+            transition: None,
             implementation: Implementation::Domain(domain),
             description: "",
         });

@@ -1,6 +1,7 @@
 //! Errors in PostgreSQL's words, and the places in the text that they point at.
 
 use meridian_planner_base::error::{Place, SqlError};
+use meridian_planner_base::missing::missing_operator;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
@@ -33,6 +34,10 @@ pub(super) fn foreign_syntax(written: &dyn std::fmt::Display) -> SqlError {
 }
 
 pub(super) fn no_operator(symbol: &str, operands: &[Expr], is_ambiguous: bool) -> SqlError {
+    let has_texts = operands.iter().all(|value| value.of.is_string() || value.of == Type::Unknown);
+    if let Some(missing) = missing_operator(symbol, has_texts).filter(|_| operands.len() == 2) {
+        return missing.at(operands.last().and_then(before));
+    }
     let (shown, last) = match operands {
         [left, right] => (format!("{} {symbol} {}", left.of, right.of), Some(right)),
         _ => (format!("{symbol} {}", operands.first().map_or(&Type::Unknown, |only| &only.of)), operands.first()),

@@ -204,6 +204,7 @@ pub(super) fn endless_view(name: &Name) -> SqlError {
 
 /// Whether the catalog's type for a view's column describes what its query gives. It knows only the types of tables.
 fn is_held_as(found: &Field, declared: &Field) -> bool {
-    let is_plain = !matches!(found.of.innermost(), Type::Catalog(_) | Type::Enum(_) | Type::Record(_));
+    let is_plain =
+        !matches!(found.of.innermost(), Type::Catalog(_) | Type::Summary(_) | Type::Enum(_) | Type::Record(_));
     !is_plain || found.of == declared.of || (found.of.is_string() && declared.of.is_string())
 }

@@ -1,10 +1,12 @@
 //! Operators, also between rows and with ANY or ALL of an array.
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::missing::INSTEAD_OF_TEXT_SEARCH;
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::Binder;
+use super::accessors::is_summary;
 use super::errors::{before, no_operator, syntax};
 use crate::Result;
 use crate::overloads::{Arguments, Candidate, Casts, Choice, Instance, choose};
@@ -33,6 +35,9 @@ impl Binder<'_> {
             && Comparison::parse(&symbol).is_some()
         {
             return self.compare_with_subquery(&symbol, left, query);
+        }
+        if let (BinaryOperator::Arrow, ast::Expr::Function(accessor), true) = (op, right, is_summary(&left.of)) {
+            return self.accessor(left, accessor);
         }
         let right = self.expr(right)?;
         self.operate(&symbol, left, right)
@@ -211,7 +216,8 @@ fn resolve(symbol: &str, arguments: &Arguments) -> Result<(Candidate<'static>, I
         // Any operator gives NULL for these.
         Choice::Several(mut several) if arguments.values.iter().all(Expr::is_null) => Ok(several.remove(0)),
         _ if symbol == TEXT_SEARCH => {
-            Err(SqlError::unsupported(format!("operator {symbol} is not supported for texts")))
+            Err(SqlError::unsupported(format!("operator {symbol} is not supported for texts"))
+                .with_hint(INSTEAD_OF_TEXT_SEARCH))
         }
         choice => Err(no_operator(symbol, &arguments.values, matches!(choice, Choice::Several(_)))),
     }

@@ -3,6 +3,7 @@
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::missing_type;
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_syntax::name::object_name;
 use meridian_planner_syntax::types::{element_type, modifier, sql_type};
 use sqlparser::ast::DataType;
@@ -39,6 +40,7 @@ impl Binder<'_> {
             _ => built_in.or_else(|error| {
                 self.catalog
                     .user_type(&name)
+                    .or_else(|| SummaryType::find(name.schema.as_deref(), &name.name).map(Type::Summary))
                     .map(|of| Field::new("", of))
                     .ok_or_else(|| missing_type(&written.to_string()).unwrap_or(error).at(place_of_name(written)))
             }),

@@ -27,6 +27,7 @@ impl<'a> Printer<'a> {
                     _ => self.expr(only),
                 }
             }
+            [state] if call.function.transition.is_some() => self.expr(state),
             [only] if call.function.is_operator() => format!("{name} {}", self.operand(only)),
             both if call.function.is_operator() => self.joined(both, &format!(" {name} ")),
             [] if schema.is_none() && BARE.split(' ').any(|word| word == name) => name.to_uppercase(),

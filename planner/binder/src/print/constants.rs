@@ -109,6 +109,7 @@ pub(super) fn name_of(of: &Type, typmod: Option<Typmod>) -> String {
     match of {
         Type::Array(element) => format!("{}[]", name_of(element, typmod).trim_end_matches("[]")),
         Type::Char if typmod.is_none() => "bpchar".to_owned(),
+        Type::Summary(of) => of.path(),
         Type::Enum(of) => path(Some(&of.namespace), &of.name),
         Type::Record(record) if let Some(name) = &record.name => path(name.schema.as_deref(), &name.name),
         other => other.shown(typmod),

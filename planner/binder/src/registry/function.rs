@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use sqlparser::ast;
 
+use meridian_planner_syntax::name::Name;
 use meridian_proto::packed::Packed;
 
 use crate::types::DomainType;
@@ -28,8 +29,23 @@ pub struct Function {
     pub volatility: Volatility,
     /// Whether PostgreSQL and TimescaleDB lack this overload.
     pub is_extension: bool,
+    /// Whether this is a user's routine that is declared STRICT.
+    pub is_strict: bool,
     pub implementation: Implementation,
+    /// Only a user's aggregate has one.
+    pub transition: Option<Box<Transition>>,
     pub description: &'static str,
+}
+
+/// How a user's aggregate goes from row to row.
+#[derive(Debug)]
+pub struct Transition {
+    pub state: Pattern,
+    pub initial: Option<String>,
+    pub step: Name,
+    pub finish: Option<Name>,
+    /// Whether `finish` gets a NULL of each argument's type after the state.
+    pub finish_takes_arguments: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,7 +181,7 @@ specials! {
     Padded WithTexts JoinArray Flatten Numbered Labels TypeOf DatePart Extract
     ToJson JsonArray JsonObject RecordOfJson RecordsOfJson
     Series GapFill Locf Interpolate
-    Count Sum Min Max ArrayAgg StringAgg JsonAgg JsonObjectAgg
+    Count Sum Min Max ArrayAgg StringAgg JsonAgg JsonObjectAgg RangeAgg RangeIntersectAgg
     VarPop VarSamp StddevPop StddevSamp Lag Lead NthValue
 }
 
@@ -246,6 +262,14 @@ impl Function {
     #[must_use]
     pub fn runs_in_session(&self) -> bool {
         self.schema.is_none() && matches!(self.implementation, Implementation::Routine(_))
+    }
+
+    /// Whether an aggregate calls this step for no row with a NULL. Of the built-in functions, those that build arrays
+    /// or take any type see NULLs.
+    #[must_use]
+    pub fn skips_nulls(&self) -> bool {
+        let sees_nulls = |parameter: &Parameter| matches!(parameter.of, Pattern::CompatibleArray | Pattern::Any);
+        if self.schema.is_some() { self.is_strict } else { !self.parameters.iter().any(sees_nulls) }
     }
 
     /// The VARIADIC parameter of a user's routine. A bound call has one array for all its arguments.

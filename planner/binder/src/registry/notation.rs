@@ -21,6 +21,7 @@
 use std::sync::{Arc, OnceLock};
 
 use meridian_planner_base::catalog_types::CatalogType;
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_proto::SqlType;
 
 use super::function::{Absent, Comparison, Function, Implementation, Kind, Parameter, Pattern, Special, Volatility};
@@ -86,6 +87,8 @@ impl Overload {
                 returns_set: self.returns_set,
                 volatility: Volatility::Immutable,
                 is_extension: false,
+                is_strict: false,
+                transition: None,
                 implementation: implementation(self.implementation.unwrap_or(first), name)?,
                 description,
             };
@@ -153,6 +156,11 @@ fn pattern(text: &str, binding: &[(&str, &str)]) -> Option<Pattern> {
         "innermost" => Pattern::Innermost,
         "numbered" => Pattern::Numbered,
         "derived" => Pattern::Derived,
+        _ if let Some(fields) = text.strip_prefix('(').filter(|fields| fields.contains("anyelement")) => {
+            let field =
+                |text: &str| text.split_once(' ').and_then(|(name, of)| Some((name.to_owned(), pattern(of, binding)?)));
+            Pattern::Row(fields.strip_suffix(')')?.split(", ").map(field).collect::<Option<_>>()?)
+        }
         text => Pattern::Exact(exact(text, binding)?),
     })
 }
@@ -167,5 +175,6 @@ fn exact(text: &str, binding: &[(&str, &str)]) -> Option<Type> {
         return exact(element, binding).map(Type::array);
     }
     let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, of)| of);
-    CatalogType::parse(text).map(Type::Catalog).or_else(|| SqlType::parse(text).map(|of| Type::of_sql(&of).0))
+    let named = CatalogType::parse(text).map(Type::Catalog).or_else(|| SummaryType::parse(text).map(Type::Summary));
+    named.or_else(|| SqlType::parse(text).map(|of| Type::of_sql(&of).0))
 }

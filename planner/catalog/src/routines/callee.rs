@@ -24,6 +24,8 @@ pub struct Callee {
     /// Types of all parameters.
     pub types: Vec<Type>,
     pub result: Declared,
+    /// Type of an aggregate's state.
+    pub state: Option<Type>,
 }
 
 /// The meaning of a type's name in a declaration.
@@ -115,7 +117,14 @@ fn built_in(call: &Call) -> Callee {
     };
     let fields =
         if let Pattern::Exact(result) = &function.result { Type::of_bound(result, None).fields() } else { None };
-    Callee { oid: 0, owner: RoleId(0), routine, types, result: fields.map_or(Declared::Void, Declared::Row) }
+    Callee {
+        oid: 0,
+        owner: RoleId(0),
+        routine,
+        types,
+        state: None,
+        result: fields.map_or(Declared::Void, Declared::Row),
+    }
 }
 
 fn instantiate(callee: &Callee, places: &[usize], arguments: &[Expr]) -> Result<Callee, SqlError> {
@@ -143,5 +152,5 @@ fn instantiate(callee: &Callee, places: &[usize], arguments: &[Expr]) -> Result<
         other => other.clone(),
     };
     let types = callee.types.iter().map(actual).collect::<Result<_, _>>()?;
-    Ok(Callee { routine: callee.routine.clone(), types, result, ..*callee })
+    Ok(Callee { routine: callee.routine.clone(), types, result, state: callee.state.clone(), ..*callee })
 }

@@ -11,6 +11,7 @@ use meridian_pgtypes::records::{pack, unpack};
 use meridian_pgtypes::{ColumnBuilder, Format, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_binder::casts::{Context, context_of};
 use meridian_planner_binder::registry::Pattern;
 use meridian_planner_binder::types::{self, EnumType, Enums, Typmod, anonymous_record};
@@ -104,7 +105,8 @@ impl Type {
             (_, Some(own)) => {
                 let as_enum = enums.0.iter().find(|known| qualified(&known.namespace, &known.name) == own);
                 let as_enum = as_enum.cloned().map(types::Type::Enum);
-                CatalogType::parse(own).map(types::Type::of_catalog).or(as_enum).unwrap_or(plain)
+                let as_summary = SummaryType::of_path(own).map(types::Type::Summary);
+                CatalogType::parse(own).map(types::Type::of_catalog).or(as_enum).or(as_summary).unwrap_or(plain)
             }
             (_, None) => plain,
         };
@@ -127,6 +129,9 @@ impl Type {
     pub fn of_field(field: &Field, enums: &Enums) -> Result<Self, SqlError> {
         if let Some(of) = CatalogType::of_field(field).filter(|of| of.is_named() || *of == CatalogType::Oid) {
             return Ok(Self::named(of.name()));
+        }
+        if let Some(of) = SummaryType::of_field(field) {
+            return Ok(Self::of_bound(&types::Type::Summary(of), None));
         }
         if let Some(oid) = Modifier::of_field(field).and_then(Modifier::type_oid)
             && let Some(of) = enums.by_oid(oid & !ARRAY_OID_BIT)

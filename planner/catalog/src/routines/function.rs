@@ -16,7 +16,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_binder::registry::{self, Absent, Function, Implementation, Kind, Parameter, Pattern};
+use meridian_planner_binder::registry::{self, Absent, Function, Implementation, Kind, Parameter, Pattern, Transition};
 use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{self, Enums, Field, Record, record_of};
 use meridian_planner_logical::plan::Planning;
@@ -145,10 +145,21 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
         }
         _ => pattern(&columns[0].1),
     };
+    let transition = routine.aggregate.as_deref().zip(callee.state.as_ref()).map(|(options, state)| Transition {
+        state: pattern(state),
+        initial: options.initial.clone(),
+        step: options.step.clone(),
+        finish: options.finish.clone(),
+        finish_takes_arguments: options.finish_takes_arguments,
+    });
     Function {
         name: routine.name.name.clone(),
         schema: Some(routine.name.schema.clone().unwrap_or_else(|| PUBLIC.to_owned())),
-        kind: if routine.is_procedure { Kind::Procedure } else { Kind::Scalar },
+        kind: match (routine.is_procedure, &transition) {
+            (true, _) => Kind::Procedure,
+            (_, Some(_)) => Kind::Aggregate,
+            _ => Kind::Scalar,
+        },
         parameters: parameters.collect(),
         result_name: columns.into_iter().next().filter(|_| !is_row(&callee)).and_then(|(name, _)| name),
         result,
@@ -159,6 +170,8 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
             Some(_) => registry::Volatility::Stable,
         },
         is_extension: false,
+        is_strict: routine.is_strict,
+        transition: transition.map(Box::new),
         implementation: Implementation::Routine(callee),
         description: "",
     }
@@ -174,6 +187,9 @@ pub(crate) fn kernel_of(
     let callee = &candidate.callee;
     if callee.result == Declared::Trigger {
         return Err(SqlError::unsupported("trigger functions can only be called as triggers"));
+    }
+    if callee.state.is_some() {
+        catalog.check_call(callee, &environment.user)?;
     }
     if callee.routine.stability.is_none() {
         catalog.host()?.expect_writes();

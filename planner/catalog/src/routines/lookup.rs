@@ -7,8 +7,9 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::unknown_type;
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_binder::registry::{self, Pattern};
-use meridian_planner_binder::types::Enums;
+use meridian_planner_binder::types::{self, Enums};
 use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::qualified;
@@ -78,6 +79,9 @@ impl StatementCatalog {
             [object] if named.is_procedure == Some(!definition_of(object)?.is_procedure) => {
                 Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{} is not a {word}", object.name)))
             }
+            [object] if named.is_aggregate && definition_of(object)?.aggregate.is_none() => {
+                Err(SqlError::new(WRONG_OBJECT_TYPE, format!("function {} is not an aggregate", object.name)))
+            }
             [object] => Ok(Arc::clone(object)),
             _ => Err(SqlError::new(AMBIGUOUS_FUNCTION, format!("{word} name {shown} is not unique"))
                 .with_hint("Add the types of its arguments.")),
@@ -129,11 +133,12 @@ impl StatementCatalog {
             _ => Declared::Row(outputs.into()),
         };
         let owner = self.view.access(oid).owner;
-        Ok(Callee { oid, owner, routine, types, result })
+        let state = routine.aggregate.as_ref().map(|options| self.parameter_type(&options.state_type)).transpose()?;
+        Ok(Callee { oid, owner, routine, types, result, state })
     }
 
     /// A row of a table is passed as a value of a composite type with the table's columns.
-    fn parameter_type(&self, name: &str) -> Result<Type, SqlError> {
+    pub(super) fn parameter_type(&self, name: &str) -> Result<Type, SqlError> {
         let declared = self.declared(name)?;
         match (declared, Name::parse(name).ok().and_then(|name| self.resolve(&name))) {
             (Declared::Value(of), _) => Ok(of),
@@ -231,14 +236,18 @@ impl StatementCatalog {
             {
                 return self.declared_by_users(&object, &name, element.is_some()).map(Declared::Value);
             }
-            if let Some(table) = element.and_then(|name| self.resolve(&name)) {
+            let summary = |name: &Name| {
+                let summary = types::Type::Summary(SummaryType::find(name.schema.as_deref(), &name.name)?);
+                Some(Declared::Value(Type::of_bound(&if element.is_some() { summary.array() } else { summary }, None)))
+            };
+            if let Some(table) = element.as_ref().and_then(|name| self.resolve(name)) {
                 let row = SqlType::Record(self.record_type(0, &table.namespace, &table.name, &table.schema.columns));
                 return Ok(Declared::Value(SqlType::Array(Box::new(row)).into()));
             }
-            let Ok(name) = Name::parse(text) else { return Err(error) };
+            let Ok(name) = Name::parse(text) else { return element.as_ref().and_then(summary).ok_or(error) };
             match self.enums().by_name(&name) {
                 Some(of) => Ok(Declared::Value(Type::named(&qualified(&of.namespace, &of.name)))),
-                None => self.fields_of_relation(&name).map(Declared::Row).map_err(|_| error),
+                None => self.fields_of_relation(&name).map(Declared::Row).or_else(|_| summary(&name).ok_or(error)),
             }
         })
     }

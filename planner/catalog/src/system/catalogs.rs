@@ -45,7 +45,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_namespace" => schemas(catalog).iter().map(|schema| namespace(catalog, schema)).collect(),
         "pg_extension" => extensions::installed(catalog),
         "pg_description" => extensions::comments(catalog).map(comment).chain(comments::rows(catalog)).collect(),
-        "pg_type" => [enums::types(catalog), domains::types(catalog)].concat(),
+        "pg_type" => [enums::types(catalog), domains::types(catalog), domains::summary_types()].concat(),
         "pg_constraint" => [constraints::rows(catalog, relation)?, domains::constraints(catalog)].concat(),
         "pg_enum" => enums::labels(catalog),
         "pg_depend" => {

@@ -20,17 +20,23 @@ use crate::statement_catalog::StatementCatalog;
 pub(super) const PG_PROC: u32 = 1255;
 pub(super) const PG_TRIGGER: u32 = 2620;
 /// OIDs in `pg_language`.
+const INTERNAL: u32 = 12;
 const SQL: u32 = 14;
 const PLPGSQL: u32 = 13_562;
 /// Stands for the types of tables' rows, which `pg_type` does not list.
 const RECORD: u32 = 2249;
+/// `pg_proc` lacks most built-in functions. As the step or the final function of an aggregate, one has that
+/// aggregate's OID with one of these bits.
+const SUPPORT_BITS: [u32; 2] = [1 << 30, 1 << 29];
 
 pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
     match relation {
         "pg_proc" => routines(catalog)
             .map(|(routine, object)| [procedure(catalog, &object, &routine), parameters(catalog, &routine)].concat())
             .collect(),
-
+        "pg_aggregate" => {
+            routines(catalog).filter_map(|(routine, object)| aggregate(catalog, object.oid, &routine)).collect()
+        }
         "pg_trigger" => catalog.triggers().map(|(object, trigger)| trigger_row(catalog, object.oid, trigger)).collect(),
         "triggers" => catalog
             .triggers()
@@ -77,6 +83,10 @@ pub(super) fn is_visible(catalog: &StatementCatalog, oid: u32) -> Option<bool> {
 
 /// The name as `regproc` shows it, or with types as `regprocedure` does.
 pub(super) fn routine_name(catalog: &StatementCatalog, oid: u32, with_types: bool) -> Option<String> {
+    if let Some(place) = SUPPORT_BITS.iter().position(|bit| oid & bit != 0) {
+        let options = routine(catalog, Some(oid & !SUPPORT_BITS[place]))?.aggregate?;
+        return options.functions().nth(place).map(|name| quote_identifier(&name.name));
+    }
     let routine = routine(catalog, Some(oid))?;
     let name = if with_types { routine.signature() } else { quote_identifier(&routine.name.name) };
     Some(if is_visible(catalog, oid)? { name } else { format!("{}.{name}", quote_identifier(&routine.name.schema?)) })
@@ -130,7 +140,15 @@ fn procedure(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> 
             schemas(catalog).iter().find(|(_, name)| *name == object.namespace).map(|(oid, _)| *oid).into(),
         ),
         ("proowner", access.owner.0.into()),
-        ("prolang", if routine.language == "sql" { SQL } else { PLPGSQL }.into()),
+        (
+            "prolang",
+            match routine.language.as_str() {
+                "sql" => SQL,
+                "plpgsql" => PLPGSQL,
+                _ => INTERNAL,
+            }
+            .into(),
+        ),
         ("procost", 100.into()),
         ("prorows", (i32::from(routine.returns_set) * 1000).into()),
         ("prokind", routine.word()[..1].into()),
@@ -144,6 +162,22 @@ fn procedure(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> 
         ("proconfig", (!settings.is_empty()).then_some(settings).into()),
         ("proacl", (!is_default).then(|| access_items(&catalog.view, &access, ObjectClass::Routine)).into()),
     ]
+}
+
+fn aggregate(catalog: &StatementCatalog, oid: u32, routine: &Routine) -> Option<Named> {
+    let (options, oids) = (routine.aggregate.as_ref()?, catalog.support_oids(routine));
+    let function = |place: usize| oids.get(place).map_or(0, |own| own.unwrap_or(oid | SUPPORT_BITS[place]));
+    Some(vec![
+        ("aggfnoid", oid.into()),
+        ("aggkind", "n".into()),
+        ("aggtransfn", function(0).into()),
+        ("aggfinalfn", function(1).into()),
+        ("aggfinalextra", options.finish_takes_arguments.into()),
+        ("aggfinalmodify", "r".into()),
+        ("aggmfinalmodify", "r".into()),
+        ("aggtranstype", type_oid(catalog, &options.state_type).into()),
+        ("agginitval", options.initial.clone().into()),
+    ])
 }
 
 fn parameters(catalog: &StatementCatalog, routine: &Routine) -> Named {

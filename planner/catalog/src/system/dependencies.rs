@@ -180,6 +180,8 @@ fn of_routines(objects: &StatementObjects) -> Vec<Named> {
             rows.extend(row_types.into_iter().map(|table| dependency(PG_REWRITE, relation_of(&object), table, "n")));
         }
         let Ok(routine) = definition_of(&object) else { continue };
+        let called = objects.catalog.support_oids(&routine).into_iter().flatten();
+        rows.extend(called.map(|called| between((PG_PROC, object.oid), (PG_PROC, called), "n")));
         let names = routine.type_names().filter(|name| name.contains('.'));
         let mut used: BTreeSet<u32> = names.filter_map(|name| relation_oid(objects, name)).collect();
         for parameter in &routine.parameters {

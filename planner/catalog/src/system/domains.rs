@@ -2,20 +2,27 @@
 
 use std::sync::Arc;
 
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_syntax::tokens::{offset_of, tokenize};
+use meridian_proto::SqlType;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::{Domain, Object, ObjectKind};
+use meridian_proto::role::BOOTSTRAP;
 use meridian_proto::schema::Column;
 use meridian_proto::types::ARRAY_OID_BIT;
 use sqlparser::tokenizer::Token;
 
 use super::enums::{array_row, composites, layout};
 use super::expressions::Spelling;
+use super::extensions::PG_CATALOG_OID;
 use super::relations::schemas;
 use super::types::type_row;
 use super::values::Named;
 use crate::composites::base_type;
 use crate::statement_catalog::StatementCatalog;
+
+const DOMAIN_IN: u32 = 2597;
+const DOMAIN_RECV: u32 = 2598;
 
 /// The rows that `make` gives for each domain with the OID of its schema.
 pub(super) fn each<T>(catalog: &StatementCatalog, make: impl Fn(&Object, &Domain, u32) -> Vec<T>) -> Vec<T> {
@@ -53,9 +60,8 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
                 ("typcategory", category.into()),
                 ("typisdefined", true.into()),
                 ("typdelim", ",".into()),
-                // domain_in and domain_recv
-                ("typinput", 2597.into()),
-                ("typreceive", 2598.into()),
+                ("typinput", DOMAIN_IN.into()),
+                ("typreceive", DOMAIN_RECV.into()),
                 ("typoutput", output.into()),
                 ("typsend", send.into()),
                 ("typalign", align.into()),
@@ -69,6 +75,33 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
             ],
         ]
     })
+}
+
+/// The toolkit's types, as domains over `bytea` in `pg_catalog`.
+pub(super) fn summary_types() -> Vec<Named> {
+    let Some(bytea) = type_row(SqlType::Bytea.oid()) else { return Vec::new() };
+    let row = |summary: SummaryType| {
+        vec![
+            ("oid", summary.oid().into()),
+            ("typname", summary.name().into()),
+            ("typnamespace", PG_CATALOG_OID.into()),
+            ("typowner", BOOTSTRAP.0.into()),
+            ("typlen", bytea.length.into()),
+            ("typtype", "d".into()),
+            ("typcategory", bytea.category.into()),
+            ("typisdefined", true.into()),
+            ("typdelim", ",".into()),
+            ("typinput", DOMAIN_IN.into()),
+            ("typreceive", DOMAIN_RECV.into()),
+            ("typoutput", bytea.output.into()),
+            ("typsend", bytea.send.into()),
+            ("typalign", bytea.align.into()),
+            ("typstorage", bytea.storage.into()),
+            ("typbasetype", bytea.oid.into()),
+            ("typtypmod", (-1).into()),
+        ]
+    };
+    SummaryType::all().map(row).collect()
 }
 
 pub(super) fn constraints(catalog: &StatementCatalog) -> Vec<Named> {

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_logical::relations::Relations;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::qualified;
+use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::object::{Object, ObjectKind};
 
@@ -140,15 +142,23 @@ pub(super) fn user_type(catalog: &StatementCatalog, oid: u32) -> Option<&Arc<Obj
 
 pub(super) fn oid_of(catalog: &StatementCatalog, name: &str) -> Option<u32> {
     let (element, bit) = name.strip_suffix("[]").map_or((name, 0), |element| (element, ARRAY_OID_BIT));
-    catalog.object(&Name::parse(element).ok()?).filter(|object| object.is_type()).map(|object| object.oid | bit)
+    let name = Name::parse(element).ok()?;
+    let summary = SummaryType::find(name.schema.as_deref(), &name.name).filter(|_| catalog.resolve(&name).is_none());
+    let of_summary =
+        summary.map(|summary| if bit == 0 { summary.oid() } else { SqlType::Array(SqlType::Bytea.into()).oid() });
+    catalog.object(&name).filter(|object| object.is_type()).map(|object| object.oid | bit).or(of_summary)
 }
 
 pub(super) fn name_of(catalog: &StatementCatalog, oid: u32) -> Option<String> {
+    if let Some(summary) = SummaryType::of_oid(oid) {
+        let is_hidden = catalog.namespace_of(&Name { schema: None, name: summary.name().to_owned() }).is_some();
+        return Some(if is_hidden { summary.path() } else { summary.name().to_owned() });
+    }
     let Object { namespace, name, .. } = user_type(catalog, oid)?.as_ref();
     let shown = if catalog.finds(namespace, name) { quote_identifier(name) } else { qualified(namespace, name) };
     Some(shown + if oid & ARRAY_OID_BIT == 0 { "" } else { "[]" })
 }
 
 pub(super) fn is_visible(catalog: &StatementCatalog, oid: u32) -> Option<bool> {
-    user_type(catalog, oid).map(|of| catalog.finds(&of.namespace, &of.name))
+    user_type(catalog, oid).map(|of| catalog.finds(&of.namespace, &of.name)).or(SummaryType::of_oid(oid).map(|_| true))
 }

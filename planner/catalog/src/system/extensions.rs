@@ -31,7 +31,10 @@ const EXTENSIONS: [Extension; 7] = [
 /// The language of routines, which PostgreSQL lists as an extension in `pg_catalog`.
 const PLPGSQL: Extension =
     Extension { oid: 13_561, name: "plpgsql", version: "1.0", about: "PL/pgSQL procedural language" };
-const PG_CATALOG_OID: u32 = 11;
+/// Its OID keeps it out of dumps, which plain PostgreSQL could then not restore.
+const TOOLKIT: Extension =
+    Extension { oid: 15_804, name: "timescaledb_toolkit", version: "1.25.0", about: "Summaries of time series" };
+pub(super) const PG_CATALOG_OID: u32 = 11;
 
 /// Whether a database has the extension only after CREATE EXTENSION.
 #[must_use]
@@ -70,11 +73,10 @@ pub(super) fn comments(catalog: &StatementCatalog) -> impl Iterator<Item = (u32,
 }
 
 fn all<'a>() -> impl Iterator<Item = &'a Extension> {
-    EXTENSIONS.iter().chain([&PLPGSQL])
+    EXTENSIONS.iter().chain([&PLPGSQL, &TOOLKIT])
 }
 
 fn is_installed(catalog: &StatementCatalog, extension: &Extension) -> bool {
-    let database = catalog.view.database(catalog.view.current_database());
     !is_optional_extension(extension.name)
-        || database.is_some_and(|of| of.extensions.iter().any(|name| name == extension.name))
+        || catalog.database_now().extensions.iter().any(|name| name == extension.name)
 }

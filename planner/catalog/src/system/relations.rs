@@ -175,7 +175,8 @@ pub(super) fn schema_oid(name: &str) -> Option<u32> {
 pub(super) fn schemas(catalog: &StatementCatalog) -> Vec<(u32, String)> {
     let own = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::Schema));
     let of_timescaledb = has_catalog_views(catalog).then_some((CATALOG_SCHEMA_OID, TIMESCALEDB_CATALOG));
-    let built_in = SCHEMAS.into_iter().chain(of_timescaledb).map(|(oid, name)| (oid, name.to_owned()));
+    let built_in = SCHEMAS.into_iter().filter(|(_, name)| *name != PUBLIC || catalog.has_schema(PUBLIC));
+    let built_in = built_in.chain(of_timescaledb).map(|(oid, name)| (oid, name.to_owned()));
     let temporary = catalog.overlay.temporary.iter().filter_map(|name| Some((workspace_of(name)?, name.clone())));
     built_in.chain(temporary).chain(own.map(|schema| (schema.oid, schema.name.clone()))).collect()
 }

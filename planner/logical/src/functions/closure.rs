@@ -105,7 +105,7 @@ impl Closure {
         Ok(concat(&results.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
     }
 
-    fn evaluate(&self, columns: &[ArrayRef]) -> Result<ArrayRef> {
+    pub(super) fn evaluate(&self, columns: &[ArrayRef]) -> Result<ArrayRef> {
         if columns[0].is_empty() {
             return Ok(new_empty_array(&self.body_type));
         }

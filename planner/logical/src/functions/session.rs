@@ -22,8 +22,7 @@ use meridian_planner_base::errors::external;
 use meridian_planner_base::random::Random;
 use meridian_planner_base::settings::SERVER_VERSION;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
-use meridian_proto::sqlstate::NULL_VALUE_NOT_ALLOWED;
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 use meridian_proto::time::US_PER_DAY;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -409,7 +408,13 @@ impl SessionFunction {
             }
             let local = locals.is_valid(row) && locals.value(row);
             let name = names.value(row);
-            let shown = if values.is_null(row) {
+            let shown = if name.eq_ignore_ascii_case("role") {
+                let refused = "cannot set parameter \"role\" within security-definer function";
+                let roles =
+                    self.environment.roles.as_ref().ok_or_else(|| SqlError::new(INSUFFICIENT_PRIVILEGE, refused));
+                let role = values.is_valid(row).then(|| values.value(row)).filter(|role| *role != "none");
+                roles.and_then(|roles| roles.set_role(&mut settings, role, local)).and_then(|()| settings.get(name))
+            } else if values.is_null(row) {
                 settings.reset(name, local).and_then(|()| settings.get(name))
             } else {
                 settings.set(name, values.value(row), local)

@@ -7,7 +7,7 @@ use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::Column;
 use datafusion::logical_expr::expr::{AggregateFunction, NullTreatment, WindowFunction, WindowFunctionParams};
 use datafusion::logical_expr::{
-    Expr, LogicalPlan, Operator, ReversedUDAF, SortExpr, WindowFrame, WindowFunctionDefinition, lit,
+    AggregateUDF, Expr, LogicalPlan, Operator, ReversedUDAF, SortExpr, WindowFrame, WindowFunctionDefinition, lit,
 };
 use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::numerics::UNLIMITED;
@@ -138,6 +138,10 @@ impl Lowering<'_> {
                 values.first().filter(|value| !value.expr.is_volatile()).map(|value| value.expr.clone().is_not_null());
         }
         let value = match call.function.implementation {
+            Implementation::Routine(_) => self.user_aggregate(sink, aggregate, values, clauses)?,
+            Implementation::Kernel(name) | Implementation::Zoned(name) if aggregate.result.summary_type().is_some() => {
+                self.summary(sink, name, aggregate, values, clauses)?
+            }
             Implementation::Kernel(name) if call.function.kind == Kind::Window && clauses.over.is_some() => {
                 let constants: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
                 if constants.iter().any(Value::is_null) {
@@ -270,6 +274,13 @@ impl Lowering<'_> {
             Special::Sum => self.emit(sink, "sum", values, &clauses),
             Special::Min | Special::Max => self.extreme(sink, special == Special::Min, values.remove(0), of, clauses),
             Special::ArrayAgg => self.gather_typed(sink, values.remove(0), of, clauses),
+            Special::RangeAgg | Special::RangeIntersectAgg => {
+                let ranges =
+                    self.gather(sink, values.remove(0), Clauses { is_distinct: false, order: Vec::new(), ..clauses })?;
+                let whole = self.kernel(&aggregate.call.function.name, vec![ranges])?;
+                let is_range = matches!(aggregate.result, Type::Packed(of) if of.range().is_none());
+                if is_range { self.kernel("multirange_hull", vec![whole]) } else { Ok(whole) }
+            }
             Special::JsonAgg if aggregate.result == Type::Json => {
                 let array = self.gather_typed(sink, values.remove(0), of, clauses)?;
                 self.verbatim_list(array, (&arguments[0]).into())
@@ -346,7 +357,12 @@ impl Lowering<'_> {
     }
 
     /// The clauses by which [`Self::gather`] takes each combination of the arguments once, in their order.
-    fn distinct_rows(&mut self, values: &[Value], arguments: &[tree::Expr], mut clauses: Clauses) -> Result<Clauses> {
+    pub(super) fn distinct_rows(
+        &mut self,
+        values: &[Value],
+        arguments: &[tree::Expr],
+        mut clauses: Clauses,
+    ) -> Result<Clauses> {
         let mut parts = vec![Value::constant(true)];
         for (value, argument) in values.iter().zip(arguments) {
             parts.push(self.key(value.clone(), &argument.of, Use::Part)?);
@@ -363,7 +379,7 @@ impl Lowering<'_> {
     }
 
     /// PostgreSQL finds distinct values by sorting them, so its results are in that order.
-    fn gather(&mut self, sink: &mut Sink, value: Value, mut clauses: Clauses) -> Result<Value> {
+    pub(super) fn gather(&mut self, sink: &mut Sink, value: Value, mut clauses: Clauses) -> Result<Value> {
         if clauses.is_distinct && clauses.order.is_empty() && clauses.over.is_none() {
             clauses.order.push(value.expr.clone().sort(true, false));
         }
@@ -447,7 +463,18 @@ impl Lowering<'_> {
     pub(super) fn emit(&mut self, sink: &mut Sink, name: &str, values: Vec<Value>, clauses: &Clauses) -> Result<Value> {
         let is_plain = clauses.over.is_none() && !clauses.is_distinct;
         let (name, values) = if is_plain { self.over_wide_decimals(name, values) } else { (name, values) };
-        let mut function = self.find_aggregate(name)?;
+        let function = self.find_aggregate(name)?;
+        self.emit_function(sink, function, name, values, clauses)
+    }
+
+    pub(super) fn emit_function(
+        &mut self,
+        sink: &mut Sink,
+        mut function: Arc<AggregateUDF>,
+        name: &str,
+        values: Vec<Value>,
+        clauses: &Clauses,
+    ) -> Result<Value> {
         let first = values.first().map(|value| value.expr.clone());
         let values = self.fitted(function.as_ref(), values)?;
         let fields: Vec<FieldRef> = values.iter().map(Value::field).collect();

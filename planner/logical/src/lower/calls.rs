@@ -72,6 +72,10 @@ impl Lowering<'_> {
             self.statement.environment.evaluation.note_irreversible();
         }
         let whole = if function.returns_set { result.clone().array() } else { result.clone() };
+        // The call around a user's aggregate has the state as its argument.
+        if function.transition.is_some() {
+            return self.body(call, values);
+        }
         self.align_polymorphic(call, &mut values)?;
         let value = match &function.implementation {
             Implementation::Compare(comparison) => {
@@ -116,12 +120,7 @@ impl Lowering<'_> {
                     Typed::plain(&whole),
                 )?
             }
-            Implementation::Sql(..) => {
-                let body = call.body.as_ref().ok_or_else(|| lost("a definition"))?;
-                let is_in_target = self.frames.last().is_some_and(|frame| frame.is_in_target);
-                let frame = Frame { relations: [(0, values)].into(), is_in_target, ..Frame::default() };
-                return self.in_frame(frame, |lowering| lowering.values(&body.targets));
-            }
+            Implementation::Sql(..) => return self.body(call, values),
             Implementation::Special(Special::Numbered) => {
                 let places = self.kernel("array_places", values.clone())?;
                 values.push(self.represent(places, &Type::Int4.array().arrow(None))?);
@@ -133,6 +132,13 @@ impl Lowering<'_> {
             Implementation::Query(_) => return Err(lost("a query")),
         };
         Ok(vec![self.conform(value, &whole)?])
+    }
+
+    fn body(&mut self, call: &Call, values: Vec<Value>) -> Result<Vec<Value>> {
+        let body = call.body.as_ref().ok_or_else(|| lost("a definition"))?;
+        let is_in_target = self.frames.last().is_some_and(|frame| frame.is_in_target);
+        let frame = Frame { relations: [(0, values)].into(), is_in_target, ..Frame::default() };
+        self.in_frame(frame, |lowering| lowering.values(&body.targets))
     }
 
     /// Holds all numerics alike that a kernel takes for values of one type.
@@ -220,6 +226,7 @@ impl Lowering<'_> {
                 let labels: Vec<_> = of.labels.iter().map(|label| ScalarValue::from(label.as_str())).collect();
                 Ok(Value::constant(ScalarValue::List(ScalarValue::new_list(&labels, &DataType::Utf8, true))))
             }
+            Special::TypeOf if let Type::Summary(of) = typed(0).of => Ok(Value::constant(of.oid())),
             Special::TypeOf => {
                 Ok(Value::constant(self.row_type_oid(typed(0).of)?.unwrap_or_else(|| oid_of(typed(0).of))))
             }

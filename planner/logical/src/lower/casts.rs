@@ -33,6 +33,7 @@ impl Lowering<'_> {
             (Record(from), Record(to)) => return self.cast_record(value, from, to),
             _ if from.element().is_some() && to.element().is_some() => return self.cast_array(value, from, to),
             (same, other) if same == other => value,
+            (Type::Summary(_), Type::Bytea) | (Type::Bytea, Type::Summary(_)) => value,
             // A char(n) loses its padding. A boolean is spelled out, unlike in its text form.
             (Bool | Char, other) if other.is_string() => return self.input(value.arrow_cast(&DataType::Utf8), to),
             // An inet shows its mask here, unlike in its text form.
@@ -45,6 +46,7 @@ impl Lowering<'_> {
                 return self.input(text, to);
             }
             (Type::Packed(Packed::Inet), Type::Packed(Packed::Cidr)) => self.kernel("inet_network", vec![value])?,
+            (Type::Packed(_), Type::Packed(of)) if of.range().is_some() => self.kernel("multirange_of", vec![value])?,
             (Type::Packed(Packed::Timetz), Time) => self.kernel("timetz_local", vec![value])?,
             (Timestamptz, Type::Packed(Packed::Timetz)) => {
                 self.kernel("timetz_at", vec![value, Value::constant(self.zone())])?

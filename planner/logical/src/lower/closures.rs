@@ -156,7 +156,7 @@ impl<'a> Lowering<'a> {
         Ok((body.data, guarded))
     }
 
-    fn type_of(&self, column: &Column) -> DataType {
+    pub(super) fn type_of(&self, column: &Column) -> DataType {
         self.columns.get(column).cloned().unwrap_or(DataType::Null)
     }
 }

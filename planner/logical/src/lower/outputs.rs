@@ -156,5 +156,17 @@ pub(super) fn column_of(field: &Field, data_type: &DataType) -> OutputColumn {
     let is_anonymous = matches!(field.of.innermost(), Type::Record(_)) && field.of.composite().is_none();
     let record_type = is_anonymous.then(|| field.of.in_routines(None).0);
     let wire_type = wire_type(&field.of);
-    OutputColumn { name, sql_type, catalog_type, enum_oid, record_type, wire_type, typmod, table_oid: 0, attnum: 0 }
+    let summary_type = field.of.summary_type();
+    OutputColumn {
+        name,
+        sql_type,
+        catalog_type,
+        enum_oid,
+        summary_type,
+        record_type,
+        wire_type,
+        typmod,
+        table_oid: 0,
+        attnum: 0,
+    }
 }

@@ -15,6 +15,7 @@ use meridian_proto::command::Command;
 use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind, Sequence, View};
 use meridian_proto::role::{AccessChange, ObjectName};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, WRONG_OBJECT_TYPE};
+use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
 
 use super::alter_table::with_constraint_renamed;
@@ -32,7 +33,9 @@ impl DdlExecutor<'_> {
         let tag = format!("ALTER {}", alter.kind.word().to_uppercase());
         self.session.check_may_write(&tag)?;
         let catalog = self.session.catalog_now(cancel).await?;
-        if let (Dropped::Index, ObjectChange::Rename(to), Some((table, _))) =
+        if let (Dropped::Schema, ObjectChange::Rename(to)) = (alter.kind, &alter.change) {
+            Box::pin(self.rename_schema(&alter.name.name, to, &catalog, cancel)).await?;
+        } else if let (Dropped::Index, ObjectChange::Rename(to), Some((table, _))) =
             (alter.kind, &alter.change, find_index(&catalog, &alter.name))
         {
             catalog.check_table_owner(&table)?;
@@ -63,10 +66,15 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         match (change, &object.kind) {
             (ObjectChange::Rename(to), _) => self.move_object(object, &object.namespace, to, catalog).await,
+            (ObjectChange::Move(_), ObjectKind::Sequence(Sequence { owner: Some(_), .. })) => {
+                Err(SqlError::unsupported("cannot move an owned sequence into another schema"))
+            }
             (ObjectChange::Move(schema), _) => {
                 let namespace =
                     catalog.namespace_for_new(&Name { schema: Some(schema.clone()), name: object.name.clone() })?;
-                if namespace == object.namespace {
+                if workspace_of(&namespace) != workspace_of(&object.namespace) {
+                    Err(SqlError::unsupported("cannot move objects into or out of temporary schemas"))
+                } else if namespace == object.namespace {
                     Ok(())
                 } else {
                     self.move_object(object, &namespace, &object.name, catalog).await

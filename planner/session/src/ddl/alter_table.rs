@@ -84,6 +84,7 @@ impl DdlExecutor<'_> {
         catalog.check_owner(object.oid, kind_of(&object).word(), &object.name)?;
         let change = match change.actions.as_slice() {
             [TableAction::RenameTable { to, .. }] => ObjectChange::Rename(to.clone()),
+            [TableAction::SetSchema { to }] => ObjectChange::Move(to.clone()),
             [TableAction::ViewOptions(changes)] => ObjectChange::ViewOptions(changes.clone()),
             [TableAction::Own { owner }] => ObjectChange::Own(owner.clone()),
             [TableAction::SetDefault { .. }, ..] if matches!(object.kind, ObjectKind::View(_)) => {
@@ -193,7 +194,7 @@ impl DdlExecutor<'_> {
         self.remove_views(self.broken(readers), &what, cascade, &cancel).await
     }
 
-    async fn move_table(
+    pub(super) async fn move_table(
         &mut self,
         table: &Table,
         mut moved: Table,

@@ -79,7 +79,7 @@ fn commented(on: &Commented, catalog: &StatementCatalog) -> Result<(u32, ColumnI
             let (table, place) = find_index(catalog, name).ok_or_else(|| name.not_found())?;
             owned(table)?.constraints[place].oid
         }
-        Commented::Object(Dropped::Schema, name) if name.name == PUBLIC => {
+        Commented::Object(Dropped::Schema, name) if name.name == PUBLIC && catalog.has_schema(PUBLIC) => {
             catalog.check_owner(PUBLIC_SCHEMA_OID, "schema", PUBLIC).map(|()| PUBLIC_SCHEMA_OID)?
         }
         Commented::Object(kind, name) => owned_object(catalog, *kind, name)?.ok_or_else(|| no_object(*kind, name))?.oid,

@@ -126,15 +126,7 @@ impl DdlExecutor<'_> {
                         Box::pin(self.detach_relation((&object.namespace, &object.name), &what, cascade, &[])).await?;
                         self.remove_views(views, &what, cascade, cancel).await?;
                     }
-                    ObjectKind::Schema => {
-                        let (tables, others) = members(&catalog, &object.name);
-                        let tables = tables.iter().map(|of| format!("table {}", path(of)));
-                        let mut all = tables.chain(
-                            others.iter().map(|of| format!("{} {}.{}", kind_of(of).word(), of.namespace, of.name)),
-                        );
-                        all.try_for_each(|member| self.cascade_to(cascade, &what, &member))?;
-                        self.empty_schema(&object.name, cancel).await?;
-                    }
+                    ObjectKind::Schema => self.drop_members(&object.name, cascade, cancel).await?,
                     ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
                         Box::pin(self.detach_attributes(object, objects, &what, cascade, cancel)).await?;
                         Box::pin(self.detach_type(object, &what, cascade, cancel)).await?;
@@ -150,6 +142,21 @@ impl DdlExecutor<'_> {
             }
             Ok(())
         })
+    }
+
+    /// Empties a schema for its DROP, or refuses.
+    pub(super) async fn drop_members(
+        &mut self,
+        schema: &str,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (tables, others) = members(&self.session.describing_catalog(false).await?, schema);
+        let tables = tables.iter().map(|of| format!("table {}", path(of)));
+        let mut all =
+            tables.chain(others.iter().map(|of| format!("{} {}.{}", kind_of(of).word(), of.namespace, of.name)));
+        all.try_for_each(|member| self.cascade_to(cascade, &format!("schema {schema}"), &member))?;
+        self.empty_schema(schema, cancel).await
     }
 
     pub(crate) async fn empty_schema(&mut self, namespace: &str, cancel: &CancellationToken) -> Result<(), SqlError> {

@@ -5,6 +5,9 @@ use meridian_planner_base::missing::missing_extension;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_catalog::system::{EXTENSION, is_optional_extension};
+use meridian_proto::command::Command;
+use meridian_proto::database::DatabaseChange;
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, UNDEFINED_OBJECT};
 use tokio_util::sync::CancellationToken;
@@ -77,6 +80,11 @@ impl DdlExecutor<'_> {
         is_listed: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        if self.session.current_catalog().view.cluster_version() >= ClusterVersion::SECOND {
+            let change = if is_listed { DatabaseChange::CreateExtension } else { DatabaseChange::DropExtension };
+            return self.session.keep(Command::ChangeDatabase(change(name.to_owned())));
+        }
+        // Until an upgrade is finalized, the change is no part of the transaction.
         self.alter_database(self.session.database_id(), cancel, |database| {
             database.extensions.retain(|known| known != name);
             database.extensions.extend(is_listed.then(|| name.to_owned()));
@@ -86,6 +94,5 @@ impl DdlExecutor<'_> {
 }
 
 fn has_extension(catalog: &StatementCatalog, name: &str) -> bool {
-    let database = catalog.view.database(catalog.view.current_database());
-    database.is_some_and(|database| database.extensions.iter().any(|known| known == name))
+    catalog.database_now().extensions.iter().any(|known| known == name)
 }

@@ -16,11 +16,10 @@ use meridian_proto::command::Command;
 use meridian_proto::constraint::Constraint;
 use meridian_proto::object::{Object, ObjectKind, Sequence, View, ViewOptions};
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::role::{AccessChange, ObjectClass, ObjectName, Privileges};
+use meridian_proto::role::{Access, AccessChange, ObjectClass, ObjectName, PUBLIC_SCHEMA_OID, Privileges};
 use meridian_proto::sqlstate::{
-    DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_COLUMN, DUPLICATE_OBJECT, DUPLICATE_SCHEMA, INVALID_SCHEMA_NAME,
-    INVALID_TABLE_DEFINITION, RESERVED_NAME, SYNTAX_ERROR, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_PARAMETER,
-    UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
+    DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_COLUMN, DUPLICATE_OBJECT, INVALID_SCHEMA_NAME, INVALID_TABLE_DEFINITION,
+    SYNTAX_ERROR, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_PARAMETER, UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
 };
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
@@ -33,6 +32,7 @@ use super::constraints::find_index;
 use super::create_table::relation_name;
 use super::definitions::within_view;
 use super::dependents::check_no_cycle;
+use super::schemas::{check_schema_name, schema_exists};
 use super::{DdlExecutor, done, named_column};
 
 impl DdlExecutor<'_> {
@@ -61,7 +61,12 @@ impl DdlExecutor<'_> {
         } else if let Err(taken) = check_name(&object, &catalog) {
             self.session.skip_if(create.if_not_exists, taken)?;
         } else {
-            self.keep_new_object(object, &catalog).await?;
+            if object.kind == ObjectKind::Schema && object.name == PUBLIC {
+                let access = Access { object: PUBLIC_SCHEMA_OID, owner: catalog.actor.role, grants: Vec::new() };
+                self.create_public_schema(&access, &catalog)?;
+            } else {
+                self.keep_new_object(object, &catalog).await?;
+            }
             if let NewObject::Schema { owner: Some(owner) } = &create.kind {
                 self.give_to(owner, ObjectName::Schema(create.name.name.clone()), &catalog)?;
             }
@@ -76,11 +81,8 @@ impl DdlExecutor<'_> {
     ) -> Result<Object, SqlError> {
         let mut name = create.name.clone();
         let kind = match &create.kind {
-            NewObject::Schema { .. } if name.name.starts_with("pg_") => {
-                return Err(SqlError::new(RESERVED_NAME, format!("unacceptable schema name \"{}\"", name.name))
-                    .with_detail("The prefix \"pg_\" is reserved for system schemas."));
-            }
             NewObject::Schema { .. } => {
+                check_schema_name(&name.name)?;
                 catalog.check_database(Privileges::CREATE)?;
                 return Ok(Object::new(name.name.clone(), name.name, ObjectKind::Schema));
             }
@@ -214,6 +216,8 @@ impl DdlExecutor<'_> {
                 self.session.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
                 self.session.lock_table(table.id, None, cancel).await?;
                 self.remove_constraint(table.id, &name.name, drop.cascade).await?;
+            } else if drop.kind == Dropped::Schema && name.name == PUBLIC && catalog.has_schema(PUBLIC) {
+                Box::pin(self.drop_public_schema(drop.cascade, &catalog, cancel)).await?;
             } else if let Some(object) = owned_object(&catalog, drop.kind, name)? {
                 check_plain_view(&object)?;
                 objects.push(object);
@@ -290,9 +294,7 @@ pub(crate) fn owning_column(
 fn check_name(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
     let Object { namespace, name, kind, .. } = object;
     match kind {
-        ObjectKind::Schema if name == PUBLIC || catalog.schema(name).is_some() => {
-            Err(SqlError::new(DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists")))
-        }
+        ObjectKind::Schema if catalog.has_schema(name) => Err(schema_exists(name)),
         ObjectKind::Schema => Ok(()),
         ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => catalog
             .check_free(namespace, name)

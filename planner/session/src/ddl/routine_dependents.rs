@@ -37,6 +37,11 @@ impl DdlExecutor<'_> {
             self.cascade_to(cascade, what, &format!("trigger {}", trigger.name))?;
             self.remove_objects(std::slice::from_ref(stored), true, cancel).await?;
         }
+        let aggregates = catalog.aggregates_calling(object.oid);
+        for aggregate in self.unlisted(&aggregates) {
+            self.cascade_to(cascade, what, &format!("function {}", aggregate.name))?;
+        }
+        self.remove_objects(&aggregates, cascade, cancel).await?;
         // Only a bound text tells which overload it calls.
         let is_alone = catalog.routines(&name).len() == 1;
         let is_called = |bound: Option<Query>| is_alone || !call_places(bound, object.oid).is_empty();
@@ -97,7 +102,7 @@ impl DdlExecutor<'_> {
                 continue;
             }
             let mut routine = definition_of(&object)?;
-            for name in routine.parameters.iter_mut().map(|of| &mut of.type_name).chain(&mut routine.returns) {
+            for name in routine.type_names_mut() {
                 if name.trim_end_matches("[]") == from {
                     name.replace_range(..from.len(), to);
                 }

@@ -4,6 +4,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
@@ -18,6 +19,7 @@ pub(crate) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
         sql_type,
         catalog_type: None,
         enum_oid: None,
+        summary_type: None,
         record_type: None,
         wire_type: None,
         typmod,
@@ -37,7 +39,7 @@ pub(crate) fn stored_column(field: &Field) -> Result<OutputColumn, SqlError> {
     Ok(match Modifier::of_field(field) {
         Some(Modifier::UserType(oid)) => OutputColumn { enum_oid: Some(oid), ..plain },
         Some(modifier) => OutputColumn { typmod: modifier.typmod(), ..plain },
-        None => plain,
+        None => OutputColumn { summary_type: SummaryType::of_field(field), ..plain },
     })
 }
 
@@ -47,6 +49,7 @@ pub(crate) fn modifier_of(column: &OutputColumn) -> Option<Modifier> {
         .enum_oid
         .or(composite)
         .map(Modifier::UserType)
+        .or(column.summary_type.map(SummaryType::modifier))
         .or_else(|| Modifier::of_typmod(&column.sql_type, column.typmod))
 }
 

@@ -1,9 +1,10 @@
-//! CREATE, ALTER and DROP of functions and procedures.
+//! CREATE, ALTER and DROP of functions, procedures and aggregates.
 
 use std::sync::Arc;
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_binder::registry::Pattern;
 use meridian_planner_binder::registry::yields;
 use meridian_planner_binder::types::{Enums, Field, Type};
@@ -18,8 +19,10 @@ use meridian_planner_logical::stored::ExpressionScope;
 use meridian_planner_plpgsql::cache::RoutineBody;
 use meridian_planner_plpgsql::frame::CallFrame;
 use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::routines::literal;
 use meridian_planner_syntax::routines::routine::{Mode, Parameter, Routine, RoutineName};
 use meridian_planner_syntax::routines::statement::{Definition, RoutineChange};
+use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Comment, Object, ObjectKind, StoredRoutine};
 use meridian_proto::release::ClusterVersion;
@@ -91,7 +94,7 @@ impl Session {
             let message = format!("a built-in function has the same name; call this one as {}", routine.path());
             self.notice("WARNING", WARNING, message);
         }
-        if self.settings().is_on("check_function_bodies") {
+        if self.settings().is_on("check_function_bodies") && routine.aggregate.is_none() {
             self.check_body(&callee)?;
         }
         Ok(())
@@ -148,8 +151,10 @@ impl Session {
             if holder(&object, &routine, catalog).is_some() {
                 return Err(exists(&routine));
             }
-            if is_called_by_name(catalog, &before) {
-                return Err(SqlError::unsupported("cannot rename or move a routine that a view or a job calls"));
+            if is_called_by_name(catalog, &before) || !catalog.aggregates_calling(old.oid).is_empty() {
+                return Err(SqlError::unsupported(
+                    "cannot rename or move a routine that a view, an aggregate or a job calls",
+                ));
             }
         }
         self.keep(Command::AlterObject(object))?;
@@ -167,6 +172,12 @@ impl Session {
 
     /// Gives the defaults of parameters the functions, types and times that they mean in this session.
     fn define_defaults(&self, routine: &mut Routine, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        if let Some(options) = routine.aggregate.as_ref().filter(|of| Pattern::polymorphic(&of.state_type).is_none())
+            && let Some(initial) = &options.initial
+        {
+            let query = parse_query_text(&format!("SELECT CAST({} AS {})", literal(initial), options.state_type))?;
+            self.planning(catalog).bind(&query).map_err(SqlError::without_place)?;
+        }
         for Parameter { default, type_name, .. } in &mut routine.parameters {
             let Some(text) = default else { continue };
             let scope = ExpressionScope::Parameter(type_name.clone());
@@ -196,6 +207,9 @@ fn resolved(mut routine: Routine, catalog: &StatementCatalog) -> Result<Callee, 
     routine.language.make_ascii_lowercase();
     match routine.language.as_str() {
         "sql" | "plpgsql" => {}
+        _ if routine.aggregate.is_some() => {
+            catalog.view.cluster_version().require(ClusterVersion::SECOND, "CREATE AGGREGATE")?
+        }
         "" => return Err(invalid("no language specified")),
         other => {
             return Err(SqlError::unsupported(format!("language \"{other}\" is not supported"))
@@ -204,9 +218,10 @@ fn resolved(mut routine: Routine, catalog: &StatementCatalog) -> Result<Callee, 
     }
     check_parameters(&routine.parameters)?;
     routine.name.schema = Some(catalog.namespace_for_new(&routine.name)?);
-    for name in routine.parameters.iter_mut().map(|of| &mut of.type_name).chain(&mut routine.returns) {
+    for name in routine.type_names_mut() {
         *name = catalog.stored_type_name(name)?;
     }
+    catalog.complete_aggregate(&mut routine)?;
     let implied = match routine.parameters.iter().filter(|of| of.is_output()).collect::<Vec<_>>().as_slice() {
         [] => None,
         [only] => Some(only.type_name.clone()),
@@ -269,7 +284,7 @@ fn check_pseudo_types(callee: &Callee, catalog: &StatementCatalog) -> Result<(),
     let is_determined = |result: Pattern| {
         inputs.iter().any(|input| input.family() == result.family() && input.is_range() >= result.is_range())
     };
-    if !results.iter().filter_map(datum::Type::polymorphic).all(is_determined) {
+    if !results.iter().chain(&callee.state).filter_map(datum::Type::polymorphic).all(is_determined) {
         return Err(invalid("cannot determine result data type").with_detail(
             "A polymorphic result needs a polymorphic input of the same family, and a range needs a range.",
         ));
@@ -277,6 +292,7 @@ fn check_pseudo_types(callee: &Callee, catalog: &StatementCatalog) -> Result<(),
     // The last release cannot resolve these signatures (R43).
     let is_new = |declared: &datum::Type| {
         declared.polymorphic().is_some()
+            || declared.name.as_deref().and_then(|name| SummaryType::of_path(name.trim_end_matches("[]"))).is_some()
             || declared.name.as_deref() == Some(CatalogType::Refcursor.name())
             || matches!(&declared.sql, SqlType::Array(element) if element.record().is_some_and(|row| row.oid == 0))
     };
@@ -287,7 +303,7 @@ fn check_pseudo_types(callee: &Callee, catalog: &StatementCatalog) -> Result<(),
 }
 
 fn check_replacement(old: &Callee, new: &Callee) -> Result<(), SqlError> {
-    if old.routine.is_procedure != new.routine.is_procedure {
+    if old.routine.word() != new.routine.word() {
         return Err(SqlError::new(WRONG_OBJECT_TYPE, "cannot change routine kind"));
     }
     if (&old.result, old.routine.returns_set) != (&new.result, new.routine.returns_set) {
@@ -302,6 +318,10 @@ fn holder(object: &Object, routine: &Routine, catalog: &StatementCatalog) -> Opt
 
 fn owned_routine(catalog: &StatementCatalog, name: &RoutineName) -> Result<Arc<Object>, SqlError> {
     let object = catalog.find_routine(name)?;
+    if name.is_procedure.is_some() && !name.is_aggregate && definition_of(&object)?.aggregate.is_some() {
+        return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is an aggregate function", name.name.name))
+            .with_hint("Use DROP, ALTER or COMMENT with the word AGGREGATE."));
+    }
     catalog.check_owner(object.oid, name.word(), &name.name.name).map(|()| object)
 }
 

@@ -44,7 +44,12 @@ impl Session {
             }
         })?;
         catalog.check_table(&table, Privileges::TRIGGER)?;
-        let function = RoutineName { is_procedure: None, name: create.function.clone(), types: Some(Vec::new()) };
+        let function = RoutineName {
+            is_procedure: None,
+            is_aggregate: false,
+            name: create.function.clone(),
+            types: Some(Vec::new()),
+        };
         let callee = catalog.callee(&*catalog.find_routine(&function)?)?;
         catalog.check_execute(&callee, &self.role_name())?;
         if callee.result != Declared::Trigger {

@@ -113,7 +113,7 @@ fn the_standards_views_tell_the_same() {
         "schema_name FROM information_schema.schemata WHERE schema_owner = 'meridian' AND schema_name LIKE 'pub%'",
         "public",
     );
-    check("extname, extversion FROM pg_extension WHERE extname <> 'plpgsql'", "timescaledb|2.13.1");
+    check("extname, extversion FROM pg_extension WHERE extname = 'timescaledb'", "timescaledb|2.13.1");
     check("setting, unit, context FROM pg_settings WHERE name = 'work_mem'", "4096|kB|user");
     check("count(*) FROM information_schema.tables WHERE table_name = 'df_settings'", "0");
 }

@@ -52,6 +52,7 @@ impl OpenTransaction {
             Command::DropObject { oid } => overlay.dropped_objects.push(*oid),
             Command::SetProgress { view, progress, .. } => drop(overlay.refreshed.insert(*view, progress.clone())),
             Command::SetComment(comment) => overlay.comments.push(comment.clone()),
+            Command::ChangeDatabase(change) => overlay.database_changes.push(change.clone()),
             Command::ChangeAccess { object, change } => overlay.note_access(view, object, *change),
             _ => {}
         }

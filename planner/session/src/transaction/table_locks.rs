@@ -8,7 +8,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_base::table_locks::{Turn, next_number};
 use meridian_planner_catalog::relation::Relation;
-use meridian_planner_catalog::statement_catalog::{NamedTables, PUBLIC, StatementCatalog};
+use meridian_planner_catalog::statement_catalog::{NamedTables, StatementCatalog};
 use meridian_planner_syntax::name::{Name, TEMPORARY};
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::LockTables;
@@ -367,8 +367,7 @@ fn add_lockable(
 }
 
 fn missing(catalog: &StatementCatalog, name: &Name) -> SqlError {
-    let is_there =
-        |schema: &&String| [PUBLIC, INTERNAL, TEMPORARY].contains(&schema.as_str()) || catalog.schema(schema).is_some();
+    let is_there = |schema: &&String| [INTERNAL, TEMPORARY].contains(&schema.as_str()) || catalog.has_schema(schema);
     match name.schema.as_ref().filter(|schema| !is_there(schema) && *schema != "pg_catalog") {
         Some(schema) => SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")),
         None => name.not_found(),

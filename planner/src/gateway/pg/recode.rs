@@ -110,6 +110,7 @@ mod tests {
             sql_type: SqlType::Int4,
             catalog_type: None,
             enum_oid: None,
+            summary_type: None,
             record_type: None,
             wire_type: None,
             typmod: -1,

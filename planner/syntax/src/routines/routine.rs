@@ -1,11 +1,12 @@
-//! The definition of a function or procedure. The catalog stores it as the text that `pg_get_functiondef` shows.
+//! The definition of a function, a procedure or an aggregate. The catalog stores it as the text that `pg_get_functiondef` shows.
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_FUNCTION_DEFINITION, INVALID_NAME};
 use sqlparser::tokenizer::Token;
 
-use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until};
+use super::aggregate::{AggregateOptions, no_ordered_sets};
+use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until, until};
 use crate::grammar::SqlGrammar;
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::Name;
@@ -13,11 +14,13 @@ use crate::tokens::{Cursor, tokenize};
 
 /// The last line of a stored definition in the current grammar. To earlier releases it is a comment.
 const GRAMMAR_MARKER: &str = "-- grammar 2";
+const AGGREGATE_START: &str = "CREATE OR REPLACE AGGREGATE";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routine {
     pub name: Name,
     pub is_procedure: bool,
+    pub aggregate: Option<Box<AggregateOptions>>,
     pub parameters: Vec<Parameter>,
     /// Name of the result's type; `None` if the parameters determine it.
     pub returns: Option<String>,
@@ -58,6 +61,7 @@ pub enum Mode {
 pub struct RoutineName {
     /// `None` for ROUTINE.
     pub is_procedure: Option<bool>,
+    pub is_aggregate: bool,
     pub name: Name,
     /// Types of the input parameters; `None` if the name must be unique.
     pub types: Option<Vec<String>>,
@@ -144,16 +148,31 @@ impl Routine {
         let mut cursor = Cursor::new(definition, &tokens);
         let _ = cursor.eat_words(&["create", "or", "replace"]);
         let grammar = if definition.ends_with(GRAMMAR_MARKER) { SqlGrammar::Current } else { SqlGrammar::Legacy };
-        Ok(Self { grammar, ..Self::read(&mut cursor)? })
+        let mut routine = Self::read(&mut cursor)?;
+        if routine.aggregate.is_some() && cursor.eat_word("returns") {
+            routine.returns = Some(text_until(&mut cursor, &[])?.to_owned());
+        }
+        Ok(Self { grammar, ..routine })
+    }
+
+    /// Whether a text of [`Self::stored`] is that of an aggregate. This spares most routines their parsing.
+    pub fn is_aggregate(definition: &str) -> bool {
+        definition.starts_with(AGGREGATE_START)
     }
 
     /// The text for the catalog.
     pub fn stored(&self) -> String {
-        self.definition() + if self.grammar == SqlGrammar::Current { GRAMMAR_MARKER } else { "" }
+        let result = self.aggregate.as_ref().and(self.returns.as_ref()).map(|result| format!(" RETURNS {result}\n"));
+        self.definition()
+            + &result.unwrap_or_default()
+            + if self.grammar == SqlGrammar::Current { GRAMMAR_MARKER } else { "" }
     }
 
-    /// Reads a definition from the word FUNCTION or PROCEDURE on.
+    /// Reads a definition from the word FUNCTION, PROCEDURE or AGGREGATE on.
     pub(crate) fn read(cursor: &mut Cursor) -> Result<Self, SqlError> {
+        if cursor.eat_word("aggregate") {
+            return Self::read_aggregate(cursor);
+        }
         let is_procedure = cursor.identifier()? == "procedure";
         let (name, parameters) = (name(cursor)?, enclosed(cursor, Parameter::read)?);
         let mut routine = Self { name, is_procedure, parameters, ..Self::default() };
@@ -182,6 +201,24 @@ impl Routine {
         }
         routine.body = body.ok_or_else(|| SqlError::new(INVALID_FUNCTION_DEFINITION, "no function body specified"))?;
         Ok(routine)
+    }
+
+    fn read_aggregate(cursor: &mut Cursor) -> Result<Self, SqlError> {
+        let name = name(cursor)?;
+        // The old syntax has only the options, with the argument's type among them.
+        let listed = (ahead(cursor, 2) != "=").then(|| aggregate_parameters(cursor)).transpose()?;
+        let (options, base) = AggregateOptions::read(cursor)?;
+        let parameters = match (listed, base) {
+            (Some(parameters), None) => parameters,
+            (None, Some(any)) if any.trim_matches('"').eq_ignore_ascii_case("any") => Vec::new(),
+            (None, Some(type_name)) => vec![Parameter { mode: Mode::In, name: None, type_name, default: None }],
+            _ => return Err(SqlError::new(INVALID_FUNCTION_DEFINITION, "aggregate input type must be specified once")),
+        };
+        if parameters.iter().any(|parameter| parameter.is_output() || parameter.default.is_some()) {
+            return Err(SqlError::unsupported("aggregates cannot have output arguments or defaults"));
+        }
+        let (aggregate, language) = (Some(Box::new(options)), "internal".to_owned());
+        Ok(Self { name, aggregate, parameters, language, stability: Some("IMMUTABLE"), ..Self::default() })
     }
 
     /// Applies the options of an ALTER.
@@ -237,7 +274,11 @@ impl Routine {
     }
 
     pub fn word(&self) -> &'static str {
-        if self.is_procedure { "procedure" } else { "function" }
+        match (self.is_procedure, &self.aggregate) {
+            (true, _) => "procedure",
+            (_, Some(_)) => "aggregate",
+            _ => "function",
+        }
     }
 
     /// The name with the types of the inputs, which is unique in a schema.
@@ -247,7 +288,13 @@ impl Routine {
     }
 
     pub fn type_names(&self) -> impl Iterator<Item = &String> {
-        self.parameters.iter().map(|of| &of.type_name).chain(&self.returns)
+        let state = self.aggregate.iter().map(|options| &options.state_type);
+        self.parameters.iter().map(|of| &of.type_name).chain(&self.returns).chain(state)
+    }
+
+    pub fn type_names_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let state = self.aggregate.iter_mut().map(|options| &mut options.state_type);
+        self.parameters.iter_mut().map(|of| &mut of.type_name).chain(&mut self.returns).chain(state)
     }
 
     pub fn path(&self) -> String {
@@ -270,6 +317,10 @@ impl Routine {
     }
 
     pub fn definition(&self) -> String {
+        if let Some(options) = &self.aggregate {
+            let arguments = if self.parameters.is_empty() { "*".to_owned() } else { self.arguments(false) };
+            return format!("{AGGREGATE_START} {}({arguments}) {}\n", self.path(), options.shown());
+        }
         let mut lines =
             vec![format!("CREATE OR REPLACE {} {}({})", self.word().to_uppercase(), self.path(), self.arguments(true))];
         lines.extend(self.result().map(|result| format!(" RETURNS {result}")));
@@ -287,6 +338,16 @@ impl Routine {
         }
         format!("{}\nAS {quote}${}{quote}$\n", lines.join("\n"), self.body)
     }
+}
+
+/// `(*)` stands for no parameters.
+fn aggregate_parameters(cursor: &mut Cursor) -> Result<Vec<Parameter>, SqlError> {
+    if ahead(cursor, 1) == "*" {
+        return enclosed(cursor, |cursor| cursor.expect(&Token::Mul)).map(|_| Vec::new());
+    }
+    let inside = &mut Cursor::new(cursor.text, cursor.rest().get(1..).unwrap_or_default());
+    until(inside, &[")", "order"]);
+    if inside.is_word("order") { Err(no_ordered_sets()) } else { enclosed(cursor, Parameter::read) }
 }
 
 pub(crate) fn language(cursor: &mut Cursor) -> Result<String, SqlError> {
@@ -314,13 +375,16 @@ pub(crate) fn constant(cursor: &mut Cursor) -> Result<String, SqlError> {
 }
 
 impl RoutineName {
-    /// `word` is `function`, `procedure` or `routine`.
+    /// `word` is `function`, `procedure`, `aggregate` or `routine`.
     pub(crate) fn read(cursor: &mut Cursor, word: &str) -> Result<Self, SqlError> {
         let name = name(cursor)?;
-        let parameters =
-            (cursor.peek() == Some(&Token::LParen)).then(|| enclosed(cursor, Parameter::read)).transpose()?;
+        let is_aggregate = word == "aggregate";
+        let read = |cursor: &mut Cursor| {
+            if is_aggregate { aggregate_parameters(cursor) } else { enclosed(cursor, Parameter::read) }
+        };
+        let parameters = (cursor.peek() == Some(&Token::LParen)).then(|| read(cursor)).transpose()?;
         let types = parameters.map(|all| all.into_iter().filter(Parameter::is_input).map(|of| of.type_name).collect());
-        Ok(Self { is_procedure: (word != "routine").then_some(word == "procedure"), name, types })
+        Ok(Self { is_procedure: (word != "routine").then_some(word == "procedure"), is_aggregate, name, types })
     }
 
     /// Reads a `regproc` or a `regprocedure`.
@@ -332,6 +396,10 @@ impl RoutineName {
     }
 
     pub fn word(&self) -> &'static str {
-        if self.is_procedure == Some(true) { "procedure" } else { "function" }
+        match (self.is_procedure, self.is_aggregate) {
+            (Some(true), _) => "procedure",
+            (_, true) => "aggregate",
+            _ => "function",
+        }
     }
 }

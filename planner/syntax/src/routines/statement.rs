@@ -74,7 +74,7 @@ pub enum TriggerChange {
     },
 }
 
-pub(crate) const ROUTINE_WORDS: [&str; 3] = ["function", "procedure", "routine"];
+pub(crate) const ROUTINE_WORDS: [&str; 4] = ["function", "procedure", "aggregate", "routine"];
 
 impl CodeStatement {
     /// Reads DO or a definition; `None` for other statements. `verb` is the first word.
@@ -90,7 +90,7 @@ impl CodeStatement {
         let _ = verb == "comment" && cursor.eat_word("on");
         let noun = ahead(cursor, 0);
         let change = match (verb, noun.as_str()) {
-            ("create", "function" | "procedure") => {
+            ("create", "function" | "procedure" | "aggregate") => {
                 Some(Definition::CreateRoutine { routine: Routine::read(cursor)?, replaces })
             }
             ("create", "constraint" | "event") if cursor.is_word_at(1, "trigger") => {
@@ -166,6 +166,8 @@ fn change_routine(cursor: &mut Cursor, verb: &str, noun: &str) -> Result<Option<
         RoutineChange::Rename(cursor.identifier()?)
     } else if cursor.eat_words(&["set", "schema"]) {
         RoutineChange::Move(cursor.identifier()?)
+    } else if name.is_aggregate {
+        return Err(cursor.error());
     } else {
         let options = text_until(cursor, &[])?;
         // Syntax errors and notices belong to the parsing of the statement.

@@ -19,6 +19,7 @@ use crate::spellings::SEQUENCE_QUOTE;
 use crate::statement::CreateTable;
 use crate::trees::bare;
 use crate::types::{element_type, has_foreign_schema, is_bytewise, modifier, sql_type};
+use crate::unbuilt::{INHERITANCE, PARTITIONING, unbuilt};
 
 #[derive(Clone, Debug)]
 pub struct NewColumn {
@@ -88,12 +89,10 @@ fn refuse_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
         return refuse("LIKE behind a column");
     }
     if table.inherits.is_some() {
-        let hint = "Use create_hypertable to partition by time, LIKE to copy columns, or a view with UNION ALL.";
-        return refuse("inheritance").map_err(|error: SqlError| error.with_hint(hint));
+        return Err(unbuilt(INHERITANCE));
     }
     if table.partition_of.is_some() || table.partition_by.is_some() {
-        return refuse("declarative partitioning")
-            .map_err(|error: SqlError| error.with_hint("Use create_hypertable to partition by time."));
+        return Err(unbuilt(PARTITIONING));
     }
     if table.external || table.or_replace || table.on_commit.is_some() {
         return refuse("this form of CREATE TABLE");

@@ -221,10 +221,10 @@ fn set_option(options: &mut CompressionOptions, name: &str, value: Option<&str>)
             chunk_interval(text()?)?;
             options.is_direct.get_or_insert(true);
         }
+        // Chunks are not merged while they are compressed.
         "compress_chunk_time_interval" => {
-            return Err(SqlError::unsupported(format!("parameter \"{NAMESPACE}.{name}\" is not supported"))
-                .with_detail("Chunks are not merged while they are compressed.")
-                .with_hint("Choose a longer chunk_time_interval."));
+            chunk_interval(text()?)?;
+            note_ignored("timescaledb.compress_chunk_time_interval");
         }
         _ => return Err(invalid(format!("unrecognized parameter \"{NAMESPACE}.{name}\""))),
     }
@@ -420,11 +420,7 @@ mod tests {
         check("tsdb.segmentby = 'a', tsdb.segment_by = 'b'", "42725", "duplicate parameter \"timescaledb.segment_by\"");
         assert_eq!(parse("ALTER TABLE t SET (tsdb.sparse_index = 'btree(a)')").unwrap_err().sqlstate, "42601");
         check("toast.x = 10", "22023", "unrecognized parameter namespace \"toast\"");
-        check(
-            "timescaledb.compress, timescaledb.compress_chunk_time_interval = '1 day'",
-            "0A000",
-            "parameter \"timescaledb.compress_chunk_time_interval\" is not supported",
-        );
+        assert!(parse("ALTER TABLE t SET (tsdb.compress, tsdb.compress_chunk_time_interval = '1 day')").is_ok());
         let off = alter("ALTER TABLE t SET (timescaledb.compress = false, timescaledb.compress_segmentby = 'a')");
         assert_eq!(off.options.change().unwrap_err().message, "invalid compression configuration");
         assert!(parse("ALTER TABLE t SET (timescaledb.compress").is_err());

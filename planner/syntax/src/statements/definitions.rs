@@ -55,13 +55,14 @@ pub(crate) fn alter_object(cursor: &mut Cursor, kind: Dropped) -> Result<Stateme
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let name = qualified(cursor)?;
     let change = match kind {
-        _ if kind != Dropped::Schema && cursor.eat_words(&["rename", "to"]) => {
-            ObjectChange::Rename(cursor.identifier()?)
-        }
+        _ if cursor.eat_words(&["rename", "to"]) => ObjectChange::Rename(cursor.identifier()?),
         Dropped::Index if skips_options(cursor)? || tuning_action(cursor)?.is_some() => ObjectChange::Tune,
         Dropped::View if changes_options(cursor) => ObjectChange::ViewOptions(option_changes(cursor)?),
         Dropped::View if cursor.is_word("alter") => {
             return Err(SqlError::unsupported("defaults of a view's columns are not supported"));
+        }
+        Dropped::Sequence | Dropped::View if cursor.eat_words(&["set", "schema"]) => {
+            ObjectChange::Move(cursor.identifier()?)
         }
         Dropped::Sequence => ObjectChange::Sequence(sequence_change(cursor)?),
         Dropped::Type | Dropped::Domain if cursor.eat_words(&["owner", "to"]) => {

@@ -527,6 +527,7 @@ impl RoleStatement {
             Self::Own { object: Target::Database(_), .. } => "ALTER DATABASE",
             Self::Own { object: Target::Relation(ObjectClass::Sequence, _), .. } => "ALTER SEQUENCE",
             Self::Own { object: Target::Routine(name), .. } if name.is_procedure == Some(true) => "ALTER PROCEDURE",
+            Self::Own { object: Target::Routine(name), .. } if name.is_aggregate => "ALTER AGGREGATE",
             Self::Own { object: Target::Routine(_), .. } => "ALTER FUNCTION",
             Self::Own { .. } => "ALTER VIEW",
             Self::ReassignOwned { .. } => "REASSIGN OWNED",

@@ -65,7 +65,7 @@ SELECT num_vals(p), sum_x(p), average_y(p), round(variance_y(p)), round(kurtosis
     FROM (SELECT rollup(pairs) AS p FROM days) a, (SELECT regr_slope(v, device) AS s, regr_intercept(v, device) AS i,
     corr(v, device) AS r, covar_samp(v, device) AS c, regr_r2(v, device) AS d, stddev(device::float8) AS x FROM m WHERE v > 0) b;
 --> 6|23|40|680|1.920415|t
-SELECT slope(stats_agg(1, 1)), covariance(stats_agg(1, 1)), stats_agg(1, NULL);
+SELECT slope(stats_agg(1, 1)), covariance(stats_agg(1, 1)), average_x(stats_agg(1, NULL));
 --> -|-|-
 
 -- Summaries of the values 1, 2 and 6, as a released version has stored them.

@@ -35,3 +35,21 @@ SELECT current_setting('app.x') || current_setting('app.y') || current_setting('
 --> t
 SELECT current_setting('app.never');
 --> error 42704
+
+-- Gateways such as PostgREST choose the role by a function.
+CREATE ROLE web_user;
+BEGIN;
+SELECT set_config('role', 'web_user', true);
+SELECT current_user, current_setting('is_superuser');
+CREATE ROLE other_user;
+--> error 42501
+ROLLBACK;
+SELECT current_user = session_user;
+CREATE FUNCTION become() RETURNS text LANGUAGE sql SECURITY DEFINER AS $$ SELECT set_config('role', 'web_user', false) $$;
+SELECT become();
+--> error 42501
+SET SESSION AUTHORIZATION web_user;
+SELECT set_config('role', 'pg_monitor', false);
+--> error 42501
+RESET SESSION AUTHORIZATION;
+DROP ROLE web_user;

@@ -224,7 +224,10 @@ fn constant_arguments(
         select.projection = vec![ast::SelectItem::UnnamedExpr(call.clone())];
     }
     let plan = planning.query(&query).map_err(|_| variable())?.plan;
-    let Some(mut call) = first_call(&plan) else { return Err(variable()) };
+    let Some(mut call) = first_call(&plan).filter(|call| call.name() == "time_bucket") else {
+        // `time_bucket_ng` of a timestamptz without a zone converts its result by the session's.
+        return Err(variable());
+    };
     call.args.remove(1);
     let value = |argument: Expr| match argument.any_column_refs() {
         true => Err(variable()),

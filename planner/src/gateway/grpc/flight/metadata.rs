@@ -40,7 +40,8 @@ pub async fn answer(call: &mut Call, command: Command) -> Result<RecordBatch, Sq
         Command::CommandGetDbSchemas(command) => {
             let mut rows = command.into_builder();
             let created = view.objects().filter(|object| matches!(object.kind, ObjectKind::Schema));
-            created.map(|schema| schema.name.as_str()).chain([PUBLIC]).for_each(|name| rows.append(&database, name));
+            let public = view.database(view.current_database()).filter(|of| of.has_public_schema).map(|_| PUBLIC);
+            created.map(|schema| schema.name.as_str()).chain(public).for_each(|name| rows.append(&database, name));
             rows.build().map_err(internal)?
         }
         Command::CommandGetTableTypes(command) => {

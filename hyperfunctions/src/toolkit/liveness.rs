@@ -1,0 +1,110 @@
+//! The accessors of `heartbeat_agg`.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, BinaryArray, BooleanArray, TimestampMicrosecondArray};
+use arrow::datatypes::{Int64Type, IntervalMonthDayNanoType, TimestampMicrosecondType};
+use datafusion::common::Result;
+use datafusion::logical_expr::ScalarUDF;
+
+use super::heartbeats::{Heartbeats, Span};
+use super::reading::{each, interval_of, lists, rows, span_at, summary_at, time_at, typed};
+use super::summary::Summary;
+use crate::form::Kind::{BigInt, Bool, Bytes, Interval, Text, Timestamptz, Timestamptzs};
+use crate::form::{self, Form};
+
+/// A last text is the time zone.
+static ACCESSORS: &[(&str, &[Form])] = &[
+    ("uptime", &[Form::new(&[Bytes], Interval, |columns| duration(columns, live))]),
+    ("downtime", &[Form::new(&[Bytes], Interval, |columns| duration(columns, dead))]),
+    ("num_live_ranges", &[Form::new(&[Bytes], BigInt, |columns| count(columns, live))]),
+    ("num_gaps", &[Form::new(&[Bytes], BigInt, |columns| count(columns, dead))]),
+    ("live_starts", &[Form::new(&[Bytes], Timestamptzs, |columns| times(columns, live, |span| span.start))]),
+    ("live_ends", &[Form::new(&[Bytes], Timestamptzs, |columns| times(columns, live, |span| span.end))]),
+    ("dead_starts", &[Form::new(&[Bytes], Timestamptzs, |columns| times(columns, dead, |span| span.start))]),
+    ("dead_ends", &[Form::new(&[Bytes], Timestamptzs, |columns| times(columns, dead, |span| span.end))]),
+    ("live_at", &[Form::new(&[Bytes, Timestamptz], Bool, live_at)]),
+    ("heartbeat_interpolate", &[Form::new(&[Bytes, Bytes], Bytes, interpolate)]),
+    (
+        "trim_to",
+        &[
+            Form::new(&[Bytes, Timestamptz, Interval], Bytes, trim_to),
+            Form::new(&[Bytes, Timestamptz, Interval, Text], Bytes, trim_to),
+        ],
+    ),
+];
+
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
+    form::functions(ACCESSORS)
+}
+
+type Ranges = fn(Summary) -> Result<Vec<Span>>;
+
+fn heartbeats(summary: Summary, accessor: &str) -> Result<Heartbeats> {
+    match summary {
+        Summary::Heartbeats(heartbeats) => Ok(heartbeats),
+        other => Err(other.lacks(accessor)),
+    }
+}
+
+fn live(summary: Summary) -> Result<Vec<Span>> {
+    Ok(heartbeats(summary, "live_ranges")?.live_ranges().collect())
+}
+
+fn dead(summary: Summary) -> Result<Vec<Span>> {
+    Ok(heartbeats(summary, "dead_ranges")?.dead_ranges().collect())
+}
+
+fn duration(columns: &[ArrayRef], ranges: Ranges) -> Result<ArrayRef> {
+    each::<IntervalMonthDayNanoType>(columns, 0, |summary, _| {
+        Ok(Some(interval_of(ranges(summary)?.into_iter().map(Span::length).fold(0, i64::saturating_add))))
+    })
+}
+
+fn count(columns: &[ArrayRef], ranges: Ranges) -> Result<ArrayRef> {
+    each::<Int64Type>(columns, 0, |summary, _| Ok(Some(ranges(summary)?.len() as i64)))
+}
+
+fn times(columns: &[ArrayRef], ranges: Ranges, part: fn(Span) -> i64) -> Result<ArrayRef> {
+    let list = |summary| Ok(ranges(summary)?.into_iter().map(part).map(Some).collect());
+    typed(Timestamptzs, &lists::<TimestampMicrosecondType>(columns, list)?)
+}
+
+fn live_at(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let is_live = |summary, row| heartbeats(summary, "live_at")?.is_live_at(time_at(&columns[1], row)).map(Some);
+    Ok(Arc::new(BooleanArray::from(rows(columns, 0, is_live)?)))
+}
+
+fn interpolate(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    changed(columns, "interpolate", |own, row| match summary_at(&columns[1], row)? {
+        Some(earlier) => own.interpolate(&heartbeats(earlier, "interpolate")?),
+        None => Ok(()),
+    })
+}
+
+/// Without a start or a length, that side stays as it is.
+fn trim_to(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    changed(columns, "trim_to", |own, row| {
+        let start = if columns[1].is_valid(row) { time_at(&columns[1], row) } else { own.covered.start };
+        if columns[2].is_null(row) {
+            return own.trim(Span { start, ..own.covered });
+        }
+        let starts: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![start]));
+        let zone = columns.get(3).map(|zones| zones.slice(row, 1));
+        let (start, end) = span_at(&starts, &columns[2].slice(row, 1), zone.as_ref(), 0)?;
+        own.trim(Span { start, end })
+    })
+}
+
+fn changed(
+    columns: &[ArrayRef],
+    accessor: &str,
+    change: impl Fn(&mut Heartbeats, usize) -> Result<()>,
+) -> Result<ArrayRef> {
+    let summaries = rows(&columns[..1], 0, |summary, row| {
+        let mut own = heartbeats(summary, accessor)?;
+        change(&mut own, row)?;
+        Ok(Some(Summary::Heartbeats(own).bytes()))
+    })?;
+    Ok(Arc::new(summaries.into_iter().collect::<BinaryArray>()))
+}

@@ -1,0 +1,116 @@
+//! Calls of users' aggregates, and of the toolkit's. `functions::fold` runs those that need their rows in order.
+
+use std::sync::Arc;
+
+use datafusion::common::{Column, DFSchema};
+use datafusion::logical_expr::{AggregateUDF, ScalarUDF, lit};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::registry::{Implementation, Pattern};
+use meridian_planner_binder::tree::{self, Node};
+
+use super::aggregates::{Clauses, Sink};
+use super::value::Typed;
+use super::{Frame, Lowering, Result, Value, lost};
+use crate::functions::closure::{Over, capture_inputs, input_schema};
+use crate::functions::fold::{Steps, fold, over_rows};
+use crate::rules::guards::guard;
+use crate::rules::nested_cases::compile_closure;
+
+impl Lowering<'_> {
+    /// The last state of a user's aggregate.
+    pub(super) fn user_aggregate(
+        &mut self,
+        sink: &mut Sink,
+        aggregate: &tree::Aggregate,
+        values: Vec<Value>,
+        clauses: Clauses,
+    ) -> Result<Value> {
+        let call = &aggregate.call;
+        // This checks the privilege to call the aggregate.
+        self.catalog().routine(call, self.statement.environment)?;
+        let held = |(value, argument): (Value, &tree::Expr)| self.represent(value, &argument.of.arrow(None));
+        let mut values: Vec<Value> = values.into_iter().zip(&call.arguments).map(held).collect::<Result<_>>()?;
+        let function = fold(&call.function.name, self.steps(aggregate)?);
+        values.extend(values.is_empty().then(|| Value::constant(true)));
+        match (&clauses.over, clauses.is_distinct) {
+            (Some(_), true) => Err(SqlError::unsupported("DISTINCT is not implemented for window functions")),
+            (Some(_), false) => self.emit_function(sink, function, &call.function.name, values, &clauses),
+            (None, _) => self.in_order(sink, function, aggregate, values, clauses),
+        }
+    }
+
+    /// A summary. One of values of any type keeps their texts.
+    pub(super) fn summary(
+        &mut self,
+        sink: &mut Sink,
+        name: &str,
+        aggregate: &tree::Aggregate,
+        mut values: Vec<Value>,
+        clauses: Clauses,
+    ) -> Result<Value> {
+        let call = &aggregate.call;
+        for (at, place) in call.places.iter().enumerate() {
+            if call.function.parameters[*place].of == Pattern::Element {
+                values[at] = self.cast(values[at].clone(), (&call.arguments[at]).into(), Typed::TEXT)?;
+            }
+        }
+        if matches!(call.function.implementation, Implementation::Zoned(_)) {
+            values.extend(self.statement.environment.zone().map(Value::constant));
+        }
+        if clauses.over.is_some() || (clauses.order.is_empty() && !clauses.is_distinct) {
+            return self.emit(sink, name, values, &clauses);
+        }
+        let function = self.find_aggregate(name)?;
+        let values = self.fitted(function.as_ref(), values)?;
+        self.in_order(sink, function, aggregate, values, clauses)
+    }
+
+    fn in_order(
+        &mut self,
+        sink: &mut Sink,
+        function: Arc<AggregateUDF>,
+        aggregate: &tree::Aggregate,
+        values: Vec<Value>,
+        mut clauses: Clauses,
+    ) -> Result<Value> {
+        if clauses.is_distinct {
+            let arguments = self.values(&aggregate.call.arguments)?;
+            clauses = self.distinct_rows(&arguments, &aggregate.call.arguments, clauses)?;
+        }
+        let row = self.row(lit(true), values)?;
+        let rows = self.gather(sink, row, clauses)?;
+        self.invoke(&over_rows(function, aggregate.result.arrow(None)), vec![rows])
+    }
+
+    fn steps(&mut self, aggregate: &tree::Aggregate) -> Result<Steps> {
+        let body = aggregate.call.body.as_ref().ok_or_else(|| lost("the steps of an aggregate"))?;
+        let types = [&aggregate.result].into_iter().chain(aggregate.call.arguments.iter().map(|argument| &argument.of));
+        let mut variables = Vec::new();
+        for of in types {
+            let name = self.name("variable");
+            variables.push(self.column(Column::new_unqualified(name), of.arrow(None)));
+        }
+        let frame = Frame { relations: [(0, variables.clone())].into(), ..Frame::default() };
+        let values = self.in_frame(frame, |lowering| lowering.values(&body.targets))?;
+        let compiled = values.into_iter().map(|value| self.step(value, &variables)).collect::<Result<Vec<_>>>()?;
+        let mut compiled = compiled.into_iter();
+        let (initial, next) = compiled.next().zip(compiled.next()).ok_or_else(|| lost("a step"))?;
+        let appends = matches!(&body.targets[1].node, Node::Call(step)
+            if matches!(step.function.implementation, Implementation::Kernel("array_append"))
+                && step.arguments.iter().all(|argument| matches!(argument.node, Node::Column(_))));
+        let (state_type, argument_count) = (variables[0].data_type.clone(), variables.len() - 1);
+        Ok(Steps { initial, next, seed: compiled.next(), appends, state_type, argument_count })
+    }
+
+    /// Compiles a new state, which is the first variable.
+    fn step(&mut self, value: Value, variables: &[Value]) -> Result<ScalarUDF> {
+        let value = self.represent(value, &variables[0].data_type)?;
+        let mut inputs = variables.iter().map(|of| (of.expr.clone(), of.data_type.clone())).collect();
+        let body = capture_inputs(value.expr, &mut inputs, &|column| Ok(self.type_of(column)))?;
+        if inputs.len() > variables.len() {
+            return Err(SqlError::unsupported("the step of an aggregate reads more than its arguments"));
+        }
+        let body = guard(body, &Arc::new(DFSchema::try_from(input_schema(&inputs))?))?.data;
+        Ok(compile_closure(Over::Value, body, value.data_type, &inputs, self.statement.base)?)
+    }
+}
