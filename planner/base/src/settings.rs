@@ -322,12 +322,16 @@ impl Settings {
         }
     }
 
-    /// Sets a parameter that SET cannot set. The caller has checked that the session may do so.
+    /// Sets a parameter for the server's own purposes, which puts the former value back in the same way.
     pub fn assign(&mut self, key: &str, value: Option<String>, local: bool) {
-        // The end of a statement must not bring back a role that the server has switched to and back from.
+        // The end of a statement must not bring back a role that the server has switched to and back from, nor keep
+        // one that the statement has set for itself.
         if let Some(saved) = self.transaction.as_mut().filter(|saved| saved.is_autocommit) {
-            write_value(&mut saved.before, key, value.as_deref());
-            write_value(&mut saved.after, key, value.as_deref());
+            for values in [&mut saved.before, &mut saved.after] {
+                if values.get(key) == self.current.get(key) {
+                    write_value(values, key, value.as_deref());
+                }
+            }
         }
         self.put(key, value, local);
     }
@@ -350,7 +354,8 @@ impl Settings {
         }
     }
 
-    fn put(&mut self, key: &str, value: Option<String>, local: bool) {
+    /// SET without its checks, which are the caller's.
+    pub fn put(&mut self, key: &str, value: Option<String>, local: bool) {
         // As in PostgreSQL, a client's own parameter stays defined once it was named, and is reset to the empty text.
         if !BY_NAME.contains_key(key) && !self.start.contains_key(key) {
             self.start.insert(key.to_owned(), String::new());

@@ -110,7 +110,7 @@ impl Session {
             }
         }
         let mut settings = self.settings();
-        settings.assign(name, value, local);
+        settings.put(name, value, local);
         self.gateway.set_role(&mut settings, None, local)?;
         Ok(Outcome::Done { tag: "SET".to_owned() })
     }
@@ -125,8 +125,8 @@ impl RoleSwitch for GatewayContext {
             return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to set role \"{wanted}\"")));
         }
         let is_superuser = actor_named(&view, role.unwrap_or(&user)).is_superuser;
-        settings.assign("role", role.map(str::to_owned), local);
-        settings.assign("is_superuser", Some(if is_superuser { "on" } else { "off" }.to_owned()), local);
+        settings.put("role", role.map(str::to_owned), local);
+        settings.put("is_superuser", Some(if is_superuser { "on" } else { "off" }.to_owned()), local);
         Ok(())
     }
 }

@@ -45,6 +45,20 @@ CREATE ROLE other_user;
 --> error 42501
 ROLLBACK;
 SELECT current_user = session_user;
+-- Outside a transaction, a local role ends with its statement, and a failed statement sets none.
+SELECT set_config('role', 'web_user', true);
+SELECT current_user = session_user;
+SELECT set_config('role', 'web_user', false), 1 / (n - 1) FROM generate_series(1, 1) n;
+--> error 22012
+SELECT current_user = session_user;
+CREATE FUNCTION as_owner() RETURNS int LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN RETURN 1; END $$;
+DO $$ BEGIN EXECUTE format('GRANT USAGE ON SCHEMA %I TO PUBLIC', current_schema()); END $$;
+DO $$ BEGIN SET LOCAL ROLE web_user; PERFORM as_owner(); END $$;
+SELECT current_user = session_user;
+SET ROLE web_user;
+SELECT set_config('role', 'none', true);
+SELECT current_user;
+RESET ROLE;
 CREATE FUNCTION become() RETURNS text LANGUAGE sql SECURITY DEFINER AS $$ SELECT set_config('role', 'web_user', false) $$;
 SELECT become();
 --> error 42501
