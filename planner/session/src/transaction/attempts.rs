@@ -111,6 +111,8 @@ impl Session {
             | Statement::AlterTable(_)
             | Statement::AlterCompression(_)
             | Statement::ChangeSpace(_)
+            | Statement::CreateExtension { .. }
+            | Statement::DropExtensions { .. }
             | Statement::CreateObject(_)
             | Statement::AlterObject(_)
             | Statement::DropObjects(_)
@@ -126,11 +128,9 @@ impl Session {
             | Statement::CloseCursor { .. }
             | Statement::Code(_)
             | Statement::Commit { .. }
-            | Statement::CreateExtension { .. }
             | Statement::CreateHypertable(_)
             | Statement::Database(_)
             | Statement::Deallocate { .. }
-            | Statement::DropExtensions { .. }
             | Statement::DiscardAll
             | Statement::Execute { .. }
             | Statement::Explain { .. }
