@@ -135,6 +135,8 @@ pub(crate) struct Lowering<'a> {
     infinite_times: InfiniteTimes,
     has_policies: bool,
     is_in_policy: bool,
+    /// Whether values are written in the default format instead of the session's.
+    writes_default_format: bool,
     /// The calls so far of the session value at hand; `None` outside of one.
     session_inputs: Option<Vec<SessionInput>>,
 }
@@ -203,6 +205,7 @@ impl<'a> Lowering<'a> {
             has_row_locks: false,
             has_awaited_calls: false,
             has_seed: false,
+            writes_default_format: false,
             interleaved: Vec::new(),
             height: 0,
             infinite_times: InfiniteTimes::default(),

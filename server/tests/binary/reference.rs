@@ -7,15 +7,18 @@ use crate::common::{Certs, Cluster, Node, Sql, assert_generated, meridian, read_
 const REGISTRY: &str = "planner/binder/src/registry";
 
 /// The tables of the registry with their headings, in the order of the page. The operators are left out.
-const TOPICS: [(&str, &str); 11] = [
+const TOPICS: [(&str, &str); 14] = [
     ("timescale", "Time series and administration"),
+    ("toolkit", "The toolkit"),
     ("aggregates", "Aggregates and windows"),
+    ("operator_functions", "Steps for CREATE AGGREGATE"),
     ("times", "Dates and times"),
     ("numbers", "Numbers"),
     ("texts", "Texts and bytes"),
     ("containers", "Arrays and jsonb"),
     ("json", "json"),
     ("packed", "Networks and ranges"),
+    ("multiranges", "Multiranges"),
     ("system", "Sessions and catalogs"),
     ("contrib", "pg_stat_statements, pgcrypto and uuid-ossp"),
     ("extensions", "Functions of DataFusion"),

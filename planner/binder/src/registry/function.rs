@@ -180,7 +180,7 @@ specials! {
     Like NotLike ILike NotILike Match NotMatch IMatch NotIMatch
     Padded WithTexts JoinArray Flatten Numbered Labels TypeOf DatePart Extract
     ToJson JsonArray JsonObject RecordOfJson RecordsOfJson
-    Series GapFill Locf Interpolate
+    Series GapFill Locf Interpolate Frequency
     Count Sum Min Max ArrayAgg StringAgg JsonAgg JsonObjectAgg RangeAgg RangeIntersectAgg
     VarPop VarSamp StddevPop StddevSamp Lag Lead NthValue
 }

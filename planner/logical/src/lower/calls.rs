@@ -220,6 +220,11 @@ impl Lowering<'_> {
                 values.insert(0, self.flattened(texts)?);
                 self.kernel("array_to_string", values)
             }
+            Special::Frequency => {
+                let [summary, value] = pair(values)?;
+                let text = self.summary_text(value, typed(1))?;
+                self.kernel(&call.function.name, vec![summary, text])
+            }
             Special::Flatten => self.flattened(values.remove(0)),
             Special::Labels => {
                 let Type::Enum(of) = typed(0).of else { return Err(lost("an enum type")) };

@@ -9,7 +9,6 @@ use meridian_planner_binder::registry::{Implementation, Pattern};
 use meridian_planner_binder::tree::{self, Node};
 
 use super::aggregates::{Clauses, Sink};
-use super::value::Typed;
 use super::{Frame, Lowering, Result, Value, lost};
 use crate::functions::closure::{Over, capture_inputs, input_schema};
 use crate::functions::fold::{Steps, fold, over_rows};
@@ -51,7 +50,7 @@ impl Lowering<'_> {
         let call = &aggregate.call;
         for (at, place) in call.places.iter().enumerate() {
             if call.function.parameters[*place].of == Pattern::Element {
-                values[at] = self.cast(values[at].clone(), (&call.arguments[at]).into(), Typed::TEXT)?;
+                values[at] = self.summary_text(values[at].clone(), (&call.arguments[at]).into())?;
             }
         }
         if matches!(call.function.implementation, Implementation::Zoned(_)) {

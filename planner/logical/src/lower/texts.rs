@@ -1,5 +1,7 @@
 //! The text forms of values.
 
+use std::sync::Arc;
+
 use arrow::datatypes::DataType;
 use meridian_hyperfunctions::modifiers::round_time;
 use meridian_hyperfunctions::texts::{cast_text, pad_char};
@@ -18,7 +20,8 @@ use crate::functions::identifiers::{Direction, identify};
 impl Lowering<'_> {
     /// The text that a client sees for a value.
     pub(super) fn output(&mut self, value: Value, from: Typed<'_>) -> Result<Value> {
-        let format = &self.statement.environment.format;
+        let default = self.writes_default_format.then(Arc::default);
+        let format = default.as_ref().unwrap_or(&self.statement.environment.format);
         Ok(match (from.of, from.element()) {
             _ if value.is_null() => Value::null(&DataType::Utf8)?,
             (Type::Char, _) => padded(value, from),
@@ -36,6 +39,14 @@ impl Lowering<'_> {
             (Type::Foreign(_), _) => return Err(SqlError::unsupported("a result has a type that SQL cannot show")),
             _ => value.arrow_cast(&DataType::Utf8),
         })
+    }
+
+    /// The text that stands for a value in a summary. Sessions with other settings read and compare it.
+    pub(super) fn summary_text(&mut self, value: Value, from: Typed<'_>) -> Result<Value> {
+        let outer = std::mem::replace(&mut self.writes_default_format, true);
+        let text = self.cast(value, from, Typed::TEXT);
+        self.writes_default_format = outer;
+        text
     }
 
     /// The texts of an array's elements.

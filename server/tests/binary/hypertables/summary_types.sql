@@ -13,7 +13,7 @@ CREATE MATERIALIZED VIEW trading_days WITH (timescaledb.continuous) AS SELECT ti
 -- Types and arrows.
 SELECT pg_typeof(beats), pg_typeof(least), pg_typeof(newest), pg_typeof(venues), pg_typeof(series) FROM trading_days LIMIT 1;
 --> heartbeatagg|minfloats|maxbyints|spacesavingtextaggregate|timevector_tstz_f64
-SELECT rollup(stats) -> average(), rollup(stats) -> sum(), rollup(digest) -> approx_percentile(1), num_vals(rollup(digest)) / 4 FROM trading_days;
+SELECT rollup(stats) -> average(), rollup(stats) -> sum(), rollup(digest) -> approx_percentile(1), num_vals(rollup(digest)) / 4::float8 FROM trading_days;
 --> 3.5|21|6|1.5
 SELECT stats -> count() FROM trading_days;
 --> error 42601
@@ -110,3 +110,13 @@ ALTER TABLE trades ATTACH PARTITION kept DEFAULT;
 --> error 0A000
 ALTER TABLE IF EXISTS ONLY public.trades NO INHERIT kept;
 --> error 0A000
+
+-- A stored summary does not depend on the settings of the session that made it.
+SET DateStyle = 'SQL, DMY';
+SET TimeZone = 'Asia/Tokyo';
+CREATE TABLE styled AS SELECT min_n_by(1, date '2020-02-01', 1) AS least, raw_mcv_agg(1, timestamptz '2020-02-01 00:00+00') AS common;
+RESET DateStyle;
+SET TimeZone = 'America/Lima';
+SELECT into_values(least, NULL::date)::text, max_frequency(common, timestamptz '2020-02-01 00:00+00') FROM styled;
+--> (1,2020-02-01)|1
+RESET TimeZone;
