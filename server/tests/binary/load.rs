@@ -221,6 +221,8 @@ async fn an_ambiguous_file_stops_and_names_the_flag_that_decides() {
     }
     site.write("twice.json", "{\"a\": 1}\n{\"a\": 1, \"a\": 2}");
     site.assert_fails("twice.json", "line 2: a key occurs twice");
+    site.write("nested.json", "{\"a\": [{\"b\": 1}, {\"b\": 2}]}\n{\"a\": [{\"b\": 1, \"b\": 2}]}");
+    site.assert_fails("nested.json", "line 2: a key occurs twice");
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ impl JsonReader {
         let key_count = self.read_object(record)?;
         let object: Map<String, Value> = serde_json::from_slice(&record.bytes)
             .map_err(|error| malformed(record.line, &format!("invalid JSON: {error} of this object")))?;
-        if object.len() < key_count {
+        if object.len() + object.values().map(nested_key_count).sum::<usize>() < key_count {
             return Err(malformed(record.line, "a key occurs twice in this object"));
         }
         record.clear();
@@ -96,7 +96,7 @@ impl JsonReader {
                     (b'"', _) => is_in_string = !is_in_string,
                     (b'{', false) => depth += 1,
                     (b'}', false) => depth -= 1,
-                    (b':', false) if depth == 1 => key_count += 1,
+                    (b':', false) => key_count += 1,
                     (b'\n', _) => self.line += 1,
                     _ => {}
                 }
@@ -109,6 +109,15 @@ impl JsonReader {
                 return Ok(key_count);
             }
         }
+    }
+}
+
+/// The parser limits the depth.
+fn nested_key_count(value: &Value) -> usize {
+    match value {
+        Value::Object(object) => object.len() + object.values().map(nested_key_count).sum::<usize>(),
+        Value::Array(items) => items.iter().map(nested_key_count).sum(),
+        _ => 0,
     }
 }
 
