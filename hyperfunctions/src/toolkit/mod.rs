@@ -1,5 +1,6 @@
 //! The functions of TimescaleDB's toolkit. An aggregate makes a summary, `rollup` joins summaries, and accessors read
-//! them: `rate(counter_agg(time, value))`. A summary is held as bytes, so tables and continuous aggregates can store it.
+//! them: `rate(counter_agg(time, value))`. A summary is held as bytes, so tables and continuous aggregates can
+//! store it.
 //!
 //! Modules in order; each uses only those above it.
 

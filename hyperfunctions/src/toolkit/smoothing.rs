@@ -1,5 +1,6 @@
-//! `asap_smooth`: the moving average that is smoothest without losing the outliers (Rong and Bailis, "ASAP: Prioritizing
-//! Attention via Time Series Smoothing", 2017). Like the toolkit, it finds the window by bisection alone.
+//! `asap_smooth`: the moving average that is smoothest without losing the outliers (Rong and Bailis, "ASAP:
+//! Prioritizing Attention via Time Series Smoothing", 2017). Like the toolkit, it finds the window by bisection
+//! alone.
 
 use super::points::{Point, Points};
 

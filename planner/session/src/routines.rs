@@ -5,12 +5,12 @@
 
 mod state;
 mod executor;
+mod reach;
 mod host;
 mod subplans;
 mod distributed;
 mod invoke;
 mod hypertable_calls;
-mod reach;
 mod triggers;
 mod for_writes;
 mod define;

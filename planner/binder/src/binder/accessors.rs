@@ -5,11 +5,11 @@ use sqlparser::ast::{self, FunctionArguments};
 
 use super::Binder;
 use super::errors::syntax;
+use super::operators::is_summary;
 use crate::Result;
 use crate::overloads::Arguments;
 use crate::registry::{self, Kind, Pattern};
 use crate::tree::{Expr, Node};
-use crate::types::Type;
 
 impl Binder<'_> {
     pub(super) fn accessor(&mut self, summary: Expr, written: &ast::Function) -> Result<Expr> {
@@ -46,9 +46,4 @@ impl Binder<'_> {
             _ => Err(no_accessor()),
         }
     }
-}
-
-/// Released versions stored summaries as `bytea`.
-pub(super) fn is_summary(of: &Type) -> bool {
-    matches!(of, Type::Summary(_) | Type::Bytea)
 }

@@ -1,12 +1,12 @@
 //! Operators, also between rows and with ANY or ALL of an array.
 
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::INSTEAD_OF_TEXT_SEARCH;
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::Binder;
-use super::accessors::is_summary;
 use super::errors::{before, no_operator, syntax};
 use crate::Result;
 use crate::overloads::{Arguments, Candidate, Casts, Choice, Instance, choose};
@@ -50,6 +50,10 @@ impl Binder<'_> {
                 self.operator(symbol, operands)
             }
             Some(comparison) if are_rows(&left, &right) => self.compare_rows(comparison, left, right),
+            _ if compares_relation_name(symbol, &left.of, &right.of) => {
+                let operands = self.comparable(symbol, left, right)?;
+                self.operator(symbol, operands.into())
+            }
             _ => self.operator(symbol, vec![left, right]),
         }
     }
@@ -199,10 +203,21 @@ pub(super) fn is_long(operand: &Expr) -> bool {
 
 /// The type to which a comparison converts both operands.
 pub(super) fn compared_as(symbol: &str, left: &Expr, right: &Expr) -> Result<Type> {
+    if compares_relation_name(symbol, &left.of, &right.of) {
+        return Ok(Type::Catalog(CatalogType::Regclass));
+    }
     let typed = |of: &Expr| Expr { place: of.place, ..Expr::new(Node::Literal(None), of.of.clone()) };
     let (_, instance) =
         resolve(symbol, &Arguments { values: vec![typed(left), typed(right)], ..Arguments::default() })?;
     Ok(crate::casts::common_type(&instance.arguments).unwrap_or(Type::Text))
+}
+
+/// Whether a text is tested for equality with an OID. CREATE TABLE AS stores a regclass as its name in a text column,
+/// and programs such as pgloader go on to compare that column with `pg_class.oid`.
+fn compares_relation_name(symbol: &str, left: &Type, right: &Type) -> bool {
+    let is_relation = |of: &Type| matches!(of, Type::Catalog(CatalogType::Oid | CatalogType::Regclass));
+    Comparison::parse(symbol).is_some_and(|comparison| !comparison.orders())
+        && matches!((left, right), (Type::Text, other) | (other, Type::Text) if is_relation(other))
 }
 
 fn resolve(symbol: &str, arguments: &Arguments) -> Result<(Candidate<'static>, Instance)> {
@@ -221,6 +236,11 @@ fn resolve(symbol: &str, arguments: &Arguments) -> Result<(Candidate<'static>, I
         }
         choice => Err(no_operator(symbol, &arguments.values, matches!(choice, Choice::Several(_)))),
     }
+}
+
+/// Released versions stored summaries as `bytea`.
+pub(super) fn is_summary(of: &Type) -> bool {
+    matches!(of, Type::Summary(_) | Type::Bytea)
 }
 
 pub(super) fn symbol_of(op: &BinaryOperator) -> String {

@@ -28,7 +28,7 @@ const PLACEHOLDERS: [(&str, &str, CatalogType); 2] =
 type SupportFunction = (Arc<Function>, types::Type);
 
 impl StatementCatalog {
-    /// Checks a new aggregate whose types have their stored names. Gives it its result, and its functions their schemas.
+    /// Checks a new aggregate whose types have their stored names. Adds its result type and its functions' schemas.
     pub fn complete_aggregate(&self, routine: &mut Routine) -> Result<(), SqlError> {
         let Some(options) = routine.aggregate.as_deref() else { return Ok(()) };
         let (functions, inputs) = (self.support_functions(routine, options)?, self.inputs(routine, options)?);

@@ -10,3 +10,5 @@ pub(super) const EXTENSION_ABOUT: &str = "Enables scalable inserts and complex q
 pub(super) const PG_CLASS: u32 = 1259;
 pub(super) const PG_EXTENSION: u32 = 3079;
 pub(super) const PG_NAMESPACE: u32 = 2615;
+
+pub(super) const PG_CATALOG_OID: u32 = 11;

@@ -12,9 +12,9 @@ use meridian_proto::schema::Column;
 use meridian_proto::types::ARRAY_OID_BIT;
 use sqlparser::tokenizer::Token;
 
+use super::constants::PG_CATALOG_OID;
 use super::enums::{array_row, composites, layout};
 use super::expressions::Spelling;
-use super::extensions::PG_CATALOG_OID;
 use super::relations::schemas;
 use super::types::type_row;
 use super::values::Named;

@@ -2,7 +2,7 @@
 
 use meridian_proto::role::{BOOTSTRAP, PUBLIC_SCHEMA_OID};
 
-use super::constants::{EXTENSION, EXTENSION_ABOUT, EXTENSION_OID, EXTENSION_VERSION};
+use super::constants::{EXTENSION, EXTENSION_ABOUT, EXTENSION_OID, EXTENSION_VERSION, PG_CATALOG_OID};
 use super::values::Named;
 use crate::statement_catalog::StatementCatalog;
 
@@ -34,7 +34,6 @@ const PLPGSQL: Extension =
 /// Its OID keeps it out of dumps, which plain PostgreSQL could then not restore.
 const TOOLKIT: Extension =
     Extension { oid: 15_804, name: "timescaledb_toolkit", version: "1.25.0", about: "Summaries of time series" };
-pub(super) const PG_CATALOG_OID: u32 = 11;
 
 /// Whether a database has the extension only after CREATE EXTENSION.
 #[must_use]

@@ -1,6 +1,6 @@
 //! A projection with both `n` and `n + 1` gives DataFusion an equivalence class: the second column equals the first
-//! plus one. Each operator from there on compares all classes in pairs, also on the data nodes. So in a long list, either
-//! the later items or the passed columns become copies, whose values DataFusion cannot trace.
+//! plus one. Each operator from there on compares all classes in pairs, also on the data nodes. So in a long list,
+//! either the later items or the passed columns become copies, whose values DataFusion cannot trace.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

@@ -18,8 +18,9 @@ use meridian_proto::object::{Object, ObjectKind, Sequence, View, ViewOptions};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{Access, AccessChange, ObjectClass, ObjectName, PUBLIC_SCHEMA_OID, Privileges};
 use meridian_proto::sqlstate::{
-    DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_COLUMN, DUPLICATE_OBJECT, INVALID_SCHEMA_NAME, INVALID_TABLE_DEFINITION,
-    SYNTAX_ERROR, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_PARAMETER, UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
+    DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_COLUMN, DUPLICATE_OBJECT, DUPLICATE_SCHEMA, INVALID_SCHEMA_NAME,
+    INVALID_TABLE_DEFINITION, RESERVED_NAME, SYNTAX_ERROR, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_PARAMETER,
+    UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
 };
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
@@ -32,7 +33,6 @@ use super::constraints::find_index;
 use super::create_table::relation_name;
 use super::definitions::within_view;
 use super::dependents::check_no_cycle;
-use super::schemas::{check_schema_name, schema_exists};
 use super::{DdlExecutor, done, named_column};
 
 impl DdlExecutor<'_> {
@@ -332,4 +332,16 @@ fn check_plain_index(table: &Table, index: &Constraint) -> Result<(), SqlError> 
         format!("cannot drop index {name} because constraint {name} on table {table} requires it"),
     )
     .with_hint(format!("You can drop constraint {name} on table {table} instead.")))
+}
+
+pub(super) fn check_schema_name(name: &str) -> Result<(), SqlError> {
+    if name.starts_with("pg_") {
+        return Err(SqlError::new(RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
+            .with_detail("The prefix \"pg_\" is reserved for system schemas."));
+    }
+    Ok(())
+}
+
+pub(super) fn schema_exists(name: &str) -> SqlError {
+    SqlError::new(DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))
 }

@@ -18,12 +18,11 @@ use meridian_proto::database::{DatabaseChange, SchemaRename};
 use meridian_proto::object::{Comment, Object, ObjectKind, StoredRoutine, View};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{Access, AccessChange, ObjectName, PUBLIC_SCHEMA_OID, Privileges};
-use meridian_proto::sqlstate::{DUPLICATE_SCHEMA, RESERVED_NAME};
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
-use super::objects::{no_object, owned_object};
+use super::objects::{check_schema_name, no_object, owned_object, schema_exists};
 
 impl DdlExecutor<'_> {
     /// Creates the schema with this owner and these grants.
@@ -184,16 +183,4 @@ impl DdlExecutor<'_> {
             Box::pin(self.move_object(&object, to, &object.name, &catalog)).await?;
         }
     }
-}
-
-pub(super) fn check_schema_name(name: &str) -> Result<(), SqlError> {
-    if name.starts_with("pg_") {
-        return Err(SqlError::new(RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
-            .with_detail("The prefix \"pg_\" is reserved for system schemas."));
-    }
-    Ok(())
-}
-
-pub(super) fn schema_exists(name: &str) -> SqlError {
-    SqlError::new(DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))
 }

@@ -1,5 +1,5 @@
-//! Decides whether code can reach a table, or has side effects. The answer is no only where each of its statements is known, and names
-//! nothing but other relations that lead nowhere else.
+//! Decides whether code can reach a table, or has side effects. The answer is no only where each of its
+//! statements is known, and names nothing but other relations that lead nowhere else.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;

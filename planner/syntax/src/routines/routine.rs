@@ -1,4 +1,5 @@
-//! The definition of a function, a procedure or an aggregate. The catalog stores it as the text that `pg_get_functiondef` shows.
+//! The definition of a function, a procedure or an aggregate. The catalog stores it as the text that
+//! `pg_get_functiondef` shows.
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;

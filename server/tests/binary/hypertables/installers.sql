@@ -79,3 +79,11 @@ SELECT count(*), count(d.objid) FROM pg_namespace n LEFT JOIN pg_depend d ON d.o
 SELECT _timescaledb_internal.stop_background_workers(), _timescaledb_functions.start_background_workers(),
     _timescaledb_functions.restart_background_workers();
 --> t|t|t
+
+-- pgloader keeps its tables in a column of regclass, which is a text here.
+CREATE TABLE "Loaded" (id int);
+CREATE TEMPORARY TABLE loaded_tables (oid) AS VALUES ('"Loaded"'::regclass);
+SELECT relname FROM pg_class WHERE oid IN (SELECT oid FROM loaded_tables);
+--> Loaded
+SELECT relname FROM pg_class c JOIN loaded_tables t ON t.oid = c.oid;
+--> Loaded
