@@ -4,6 +4,7 @@ import os
 import pty
 import subprocess
 import sys
+import termios
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
@@ -15,12 +16,13 @@ holder, waiter = psycopg.connect(), psycopg.connect()
 holder.execute("LOCK TABLE guarded IN EXCLUSIVE MODE")
 waiting = ThreadPoolExecutor().submit(waiter.execute, "LOCK TABLE guarded IN SHARE MODE")
 terminal, its_end = pty.openpty()
+termios.tcsetwinsize(its_end, (40, 300))
 program = subprocess.Popen(
     [sys.executable, "-m", "pgactivity", "--hide-queries-in-logs", "--refresh", "0.5"],
     stdin=its_end,
     stdout=its_end,
     stderr=its_end,
-    env={**os.environ, "TERM": "xterm", "COLUMNS": "300", "LINES": "40"},
+    env={**os.environ, "TERM": "xterm"},
 )
 os.close(its_end)
 

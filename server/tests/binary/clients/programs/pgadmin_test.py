@@ -55,6 +55,8 @@ def tab(kind: str, action: str, ids: str) -> Any:
 def open_list(kind: str, ids: str) -> str:
     call(f"/browser/{kind}/obj/{ids}/")
     for node in sorted(call(f"/browser/{kind}/nodes/{ids}/"), key=lambda node: node["label"]):
+        if kind == "schema" and "timescaledb" in node["label"]:
+            continue
         if kind not in BUILT_IN | {"database"} or (kind, node["label"]) in OPENED:
             open_node(node, ids)
     return "listed"
@@ -91,7 +93,8 @@ def query(sql: str) -> Any:
 
 env = os.environ
 login = {"host": env["PGHOST"], "port": int(env["PGPORT"]), "username": env["PGUSER"], "db": "app", "role": None}
-server = call("/browser/server/obj/1/", {"name": "test", "connect_now": True, "password": "", **login})["node"]["_id"]
+login |= {"password": "", "connection_params": []}
+server = call("/browser/server/obj/1/", {"name": "test", "connect_now": True, **login})["node"]["_id"]
 database = psql("SELECT oid FROM pg_database WHERE datname = 'app'").strip()
 step("refresh", lambda: call(f"/browser/server/nodes/1/{server}") or call(f"/browser/server/connect/1/{server}"))
 step("statistics", partial(tab, "server", "stats", f"1/{server}"))

@@ -3,7 +3,7 @@ const { EventEmitter, once } = require("node:events");
 const { Readable } = require("node:stream");
 const { text } = require("node:stream/consumers");
 const { pipeline } = require("node:stream/promises");
-const postgres = require("postgres");
+const postgres = require("postgres").default;
 const { raised, steps } = require("./steps");
 
 const sql = postgres({ max: 3 });
