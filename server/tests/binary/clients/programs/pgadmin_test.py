@@ -28,6 +28,7 @@ client = app.test_client()
 # The built-in objects in these differ by design, so the lists are only opened.
 BUILT_IN = {"cast", "catalog", "extension", "language", "role", "tablespace"}
 OPENED = {("database", "app"), ("role", "meridian"), ("tablespace", "pg_default"), ("language", "plpgsql")}
+FIRST_USER_OID = 16384
 TABS = ["obj", "sql", "stats", "dependency", "dependent"]
 
 
@@ -55,7 +56,7 @@ def tab(kind: str, action: str, ids: str) -> Any:
 def open_list(kind: str, ids: str) -> str:
     call(f"/browser/{kind}/obj/{ids}/")
     for node in sorted(call(f"/browser/{kind}/nodes/{ids}/"), key=lambda node: node["label"]):
-        if kind == "schema" and "timescaledb" in node["label"]:
+        if kind == "schema" and node["_id"] < FIRST_USER_OID and node["label"] != "public":
             continue
         if kind not in BUILT_IN | {"database"} or (kind, node["label"]) in OPENED:
             open_node(node, ids)
