@@ -128,7 +128,7 @@ async fn a_column_with_a_constant_default_is_added_without_the_store_and_survive
 
 #[tokio::test]
 async fn a_store_that_is_down_or_damaged_fails_only_the_queries_that_need_it() {
-    let tier = Tier::new(&[]);
+    let tier = Tier::new(&["data.scrub_pause=1s"]);
     let mut node = Node::start_with(&tier.flags());
     let sql = node.connect().await;
     fill(&sql, 1).await;
@@ -159,10 +159,9 @@ async fn a_store_that_is_down_or_damaged_fails_only_the_queries_that_need_it() {
         assert_eq!(sql.fail(SUMS).await.0, "XX001");
     }
     std::fs::write(&object, sound).unwrap();
-    assert_eq!(
-        [sql.one(SUMS).await, sql.one("SELECT count(*) FROM meridian_information.damage").await],
-        ["4001|4001", "0"]
-    );
+    assert_eq!(sql.one(SUMS).await, "4001|4001");
+    // The scrub may have met the damage too, and lists it until it reads the object again.
+    sql.wait_for("SELECT * FROM meridian_information.damage", &[]).await;
 }
 
 #[tokio::test]
