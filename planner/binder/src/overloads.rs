@@ -262,6 +262,10 @@ impl<'a> Candidate<'a> {
         let element = element_type(given(), if is_routine { Casts::Strict } else { casts })?;
         let compatible = compatible_type(given())?;
         let record = || common_type(given().filter(|(pattern, _)| **pattern == Pattern::Record).map(|(_, of)| of)).ok();
+        // A literal fits any range. `check_determined` rejects the call if nothing tells which one.
+        let range_of = |pattern: &Pattern, bound: &Type, given: &Type| {
+            pattern.instance(bound).or_else(|| pattern.instance(&Type::Int4).filter(|_| *given == Type::Unknown))
+        };
         let mut types = Vec::with_capacity(arguments.values.len());
         for (at, (pattern, of)) in given().enumerate() {
             let wanted = match pattern {
@@ -279,8 +283,8 @@ impl<'a> Candidate<'a> {
                 Pattern::Array => element.clone().array(),
                 Pattern::Compatible | Pattern::CompatibleNonArray => compatible.clone(),
                 Pattern::CompatibleArray => compatible.clone().array(),
-                Pattern::Range | Pattern::Multirange => pattern.instance(&element)?,
-                Pattern::CompatibleRange | Pattern::CompatibleMultirange => pattern.instance(&compatible)?,
+                Pattern::Range | Pattern::Multirange => range_of(pattern, &element, of)?,
+                Pattern::CompatibleRange | Pattern::CompatibleMultirange => range_of(pattern, &compatible, of)?,
                 Pattern::Record if *of == Type::Unknown && !self.function.is_operator() => Type::record(Vec::new()),
                 Pattern::Record if !self.function.is_operator() => matches!(of, Type::Record(_)).then(|| of.clone())?,
                 Pattern::Record => record().filter(|common| matches!(common, Type::Record(_)))?,

@@ -49,8 +49,9 @@ impl Lowering<'_> {
                 .chain(cte.step.iter().map(|step| &step.query))
                 .any(|of| of.volatility >= Volatility::Volatile);
             let must_share = cte.uses > 1 && (is_volatile || cte.may_vary() && cte.is_materialized != Some(false));
-            let should_share =
-                cte.is_materialized.filter(|_| !self.is_lazy || is_volatile).unwrap_or(copies > COPIED_RELATIONS_MAX);
+            // A buffer would make the calls for all rows before the first one is stored.
+            let may_buffer = if is_volatile { !self.streams_rows } else { !self.is_lazy };
+            let should_share = cte.is_materialized.filter(|_| may_buffer).unwrap_or(copies > COPIED_RELATIONS_MAX);
             let rows = match first {
                 // Each reader of a correlated CTE costs a join with the outer rows.
                 Some(Rows { plan, .. }) if must_share || should_share && plan.all_out_ref_exprs().is_empty() => {

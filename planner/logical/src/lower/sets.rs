@@ -111,7 +111,9 @@ impl Lowering<'_> {
             }
             let columns = self.apply(call, values, &expr.of)?;
             widths.push(columns.len());
-            arrays.extend(columns);
+            for array in columns {
+                arrays.push(if self.streams_rows { self.interleave(call, array)? } else { array });
+            }
         }
         let count = arrays.len();
         let Rows { mut plan, columns: mut arrays } = self.extend(input, "set", arrays)?;

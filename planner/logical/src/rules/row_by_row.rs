@@ -30,6 +30,9 @@ pub(crate) fn split_batches(plan: LogicalPlan, returns_single_rows: bool) -> Res
         node if batching_of(&node) == Some(Batching::Unchanged) && node.inputs().into_iter().any(has_single_rows) => {
             Ok(Transformed::yes(single_rows(node)))
         }
+        LogicalPlan::Unnest(ref sets) if returns_single_rows && has_single_rows(&sets.input) => {
+            Ok(Transformed::yes(single_rows(node)))
+        }
         node if is_streaming(&node) => Ok(Transformed::no(node)),
         node => node.map_children(|input| Ok(Transformed::yes(gathered(input)))),
     });

@@ -106,6 +106,6 @@ SELECT CASE WHEN v <> 0 THEN x END FROM ratios;
 INSERT INTO copied SELECT CASE WHEN v <> 0 THEN x END FROM ratios;
 COMMIT;
 CREATE SEQUENCE n;
-SELECT nextval('n') / (SELECT min(v) FROM t);
+SELECT setval('n', nextval('n')) / (SELECT min(v) FROM t);
 --> error 22012
 SELECT currval('n');

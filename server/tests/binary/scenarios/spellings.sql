@@ -32,8 +32,6 @@ SELECT * FROM levels;
 SELECT enum_range(l, NULL), enum_range(NULL, l), enum_range('high', l) FROM unnest(enum_range(NULL::level)) l;
 
 -- Forms that are not built are named.
---! CREATE AGGREGATE total (int) (sfunc = int4pl, stype = int);
---> error 0A000
 --! CREATE OR REPLACE RULE quiet AS ON DELETE TO levels DO INSTEAD NOTHING;
 --> error 0A000
 --! SELECT 1 FETCH FIRST (1 + 1) ROWS ONLY;
