@@ -95,7 +95,7 @@ impl<'a> TargetTable<'a> {
         copy: &FileCopy,
         options: &LoadOptions,
     ) -> Result<Result<u64, tokio_postgres::Error>, Failure> {
-        let sink = self.client.copy_in::<_, Bytes>(&copy.statement(self.name)).await;
+        let sink = self.client.copy_in::<_, Bytes>(&copy.statement(self.name, options)).await;
         let mut sink = Box::pin(sink.tried(&format!("load {}", copy.file.input.name))?);
         let mut sent = Ok(());
         let written = tokio::task::block_in_place(|| {

@@ -5,14 +5,15 @@ use std::io::{self, BufRead};
 use memchr::{memchr, memchr2};
 
 use super::input::TextReader;
-use super::record::{COLUMNS_MAX, CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
+use super::record::{COLUMNS_MAX, CellKind, CsvSyntax, LineEnd, RECORD_BYTES_MAX, TextRecord, malformed};
 use super::row_batch::{BATCH_BYTES, RowBatch};
 use super::simple_rows::{SimpleRows, trimmed};
 
 const QUOTE_HINT: &str = "if quotes are ordinary characters, use --no-quotes";
 
 pub(super) struct DelimitedReader {
-    input: TextReader,
+    pub input: TextReader,
+    pub syntax: CsvSyntax,
     delimiter: u8,
     has_quotes: bool,
     line_count: u64,
@@ -20,7 +21,7 @@ pub(super) struct DelimitedReader {
 
 impl DelimitedReader {
     pub(super) fn open(input: TextReader, delimiter: u8, has_quotes: bool, skipped_lines: u64) -> io::Result<Self> {
-        let mut reader = Self { input, delimiter, has_quotes, line_count: 0 };
+        let mut reader = Self { input, syntax: CsvSyntax::default(), delimiter, has_quotes, line_count: 0 };
         while reader.line_count < skipped_lines && reader.append_line(&mut TextRecord::default())? {}
         Ok(reader)
     }
@@ -37,6 +38,7 @@ impl DelimitedReader {
             if record.used_width() > 0 {
                 return Ok(true);
             }
+            self.syntax.is_irregular = true;
         }
     }
 
@@ -46,7 +48,7 @@ impl DelimitedReader {
         if self.delimiter != b' ' {
             let rows = SimpleRows { delimiter: self.delimiter, has_quotes: self.has_quotes, width };
             let (text, earlier_row_count) = (self.input.fill_buf()?, batch.rows.len());
-            let size = rows.split(&text[..text.len().min(BATCH_BYTES)], self.line_count + 1, batch);
+            let size = rows.split(&text[..text.len().min(BATCH_BYTES)], self.line_count + 1, batch, &mut self.syntax);
             self.input.consume(size);
             self.line_count += (batch.rows.len() - earlier_row_count) as u64;
         }
@@ -59,6 +61,7 @@ impl DelimitedReader {
             let bytes = &record.bytes[..];
             let start = skip_spaces(bytes, at);
             if self.has_quotes && bytes[start] == b'"' {
+                self.syntax.is_irregular |= start > at;
                 at = self.read_quoted(record, start + 1)?;
             } else {
                 let field_start = if self.delimiter == b' ' { start } else { at };
@@ -66,7 +69,9 @@ impl DelimitedReader {
                 while !self.ends_field(bytes[at]) {
                     at += 1;
                 }
-                record.cells.push(trimmed(bytes, field_start..at));
+                let (range, kind) = trimmed(bytes, field_start..at);
+                self.syntax.is_irregular |= range != (field_start..at) || bytes[start..at].contains(&b'"');
+                record.cells.push((range, kind));
                 is_all_quoted = false;
             }
             if record.bytes[at] != self.delimiter {
@@ -100,6 +105,7 @@ impl DelimitedReader {
             }
         }
         record.cells.push((start..end - 1, CellKind::Untyped));
+        self.syntax.is_irregular |= start == end - 1 || record.bytes[at] == b' ';
         let at = if self.delimiter == b' ' { at } else { skip_spaces(&record.bytes, at) };
         if !self.ends_field(record.bytes[at]) {
             let reason = format!("field {} goes on after its closing quote; {QUOTE_HINT}", record.cells.len());
@@ -134,9 +140,14 @@ impl DelimitedReader {
                 break;
             }
         }
-        if record.bytes.ends_with(b"\r") && self.input.fill_buf()?.starts_with(b"\n") {
+        if record.bytes.ends_with(b"\n") {
+            self.syntax.add_line_end(LineEnd::Lf);
+        } else if self.input.fill_buf()?.starts_with(b"\n") {
             self.input.consume(1);
             record.bytes.push(b'\n');
+            self.syntax.add_line_end(LineEnd::CrLf);
+        } else {
+            self.syntax.add_line_end(LineEnd::Cr);
         }
         Ok(true)
     }

@@ -8,7 +8,7 @@ use meridian_proto::modifier::cut_name;
 
 use super::dates::is_time_label;
 use super::input::InputFile;
-use super::layout::TextLayout;
+use super::layout::{TextLayout, TextSummary};
 use super::options::{LoadOptions, bad_file};
 use super::parquet_records::for_records;
 use super::profile::{ColumnProfile, ValueSpelling};
@@ -28,6 +28,8 @@ pub struct LoadFile {
     pub(super) columns: Vec<FileColumn>,
     /// The line of a last row that looks like the totals of the others.
     pub(super) totals_line: Option<u64>,
+    /// The number of fields in each row, if COPY's CSV format gives the same cells.
+    pub(super) standard_width: Option<usize>,
     budget: MemoryBudget,
 }
 
@@ -46,7 +48,15 @@ pub(super) struct FileColumn {
 
 impl LoadFile {
     pub fn read(input: InputFile, options: &LoadOptions, budget: MemoryBudget) -> Result<Self, SqlError> {
-        let mut file = Self { input, row_count: 0, layout: None, columns: Vec::new(), totals_line: None, budget };
+        let mut file = Self {
+            input,
+            row_count: 0,
+            layout: None,
+            columns: Vec::new(),
+            totals_line: None,
+            standard_width: None,
+            budget,
+        };
         match file.open_parquet()? {
             Some(parquet) => file.read_parquet(parquet, options)?,
             None => file.read_text(options).map_err(|error| file.input.unreadable(&error))?,
@@ -97,7 +107,7 @@ impl LoadFile {
 
     fn read_text(&mut self, options: &LoadOptions) -> std::io::Result<()> {
         let layout = TextLayout::detect(&self.input, options)?;
-        let (labels, mut profiles) = profile_rows(options, |profile| {
+        let (summary, mut profiles) = profile_rows(options, |profile| {
             layout.for_batches(&self.input, options, |batch| {
                 self.row_count += batch.rows.len() as u64;
                 self.totals_line = batch.rows.last().filter(|row| is_totals(&batch, row)).map(|row| row.line);
@@ -105,7 +115,8 @@ impl LoadFile {
                 true
             })
         });
-        let labels = labels?;
+        let TextSummary { names: labels, is_standard_csv } = summary?;
+        self.standard_width = is_standard_csv.then_some(labels.len());
         profiles.resize_with(labels.len(), ColumnProfile::default);
         for (position, (label, mut profile)) in labels.into_iter().zip(profiles).enumerate() {
             profile.finish();

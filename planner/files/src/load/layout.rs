@@ -11,7 +11,7 @@ use super::input::{InputFile, TextReader};
 use super::json::{JsonReader, lines_before_json};
 use super::numbers::write_number;
 use super::options::{LoadOptions, is_missing, show_value};
-use super::record::{TextRecord, malformed};
+use super::record::{CsvSyntax, TextRecord, malformed};
 use super::row_batch::RowBatch;
 
 /// In rising order of preference: commas also occur within numbers and sentences.
@@ -32,6 +32,13 @@ pub(super) struct TextLayout {
     pub has_header: bool,
     /// Empty for a column without a name.
     names: Vec<String>,
+}
+
+/// What only a pass over all rows can tell.
+pub(super) struct TextSummary {
+    pub names: Vec<String>,
+    /// Whether COPY's CSV format gives the same cells for [`TextLayout::rows_text`].
+    pub is_standard_csv: bool,
 }
 
 impl TextLayout {
@@ -104,26 +111,39 @@ impl TextLayout {
         input: &InputFile,
         options: &LoadOptions,
         mut visit: impl FnMut(RowBatch) -> bool,
-    ) -> io::Result<Vec<String>> {
+    ) -> io::Result<TextSummary> {
         let (mut batch, mut is_wanted) = (RowBatch::default(), true);
         let mut pass_on = |batch: &mut RowBatch| {
             is_wanted = !batch.is_full() || visit(batch.finish());
             is_wanted
         };
-        let names = match self.delimiter.filter(|_| options.footer_rows == 0) {
+        let summary = match self.delimiter.filter(|_| options.footer_rows == 0) {
             Some(delimiter) => {
                 let reader = self.open_rows(input.text(self.encoding)?, delimiter, options)?;
-                self.fill_batches(reader, &mut batch, pass_on).map(|()| self.names.clone())
+                // In a single column, the value `\.` would end COPY's data.
+                let suits_copy = DELIMITERS.contains(&delimiter) && !options.has_no_quotes && self.names.len() > 1;
+                self.fill_batches(reader, &mut batch, pass_on).map(|syntax| TextSummary {
+                    names: self.names.clone(),
+                    is_standard_csv: suits_copy && syntax.is_standard(),
+                })
             }
-            None => self.for_rows(input, options, |record| {
-                batch.push(record);
-                pass_on(&mut batch)
-            }),
+            None => {
+                let add = |record: &TextRecord| {
+                    batch.push(record);
+                    pass_on(&mut batch)
+                };
+                self.for_rows(input, options, add).map(|names| TextSummary { names, is_standard_csv: false })
+            }
         };
         if is_wanted && !batch.rows.is_empty() {
             visit(batch.finish());
         }
-        names
+        summary
+    }
+
+    /// The text of a delimited file from its first row of data on.
+    pub(super) fn rows_text(&self, input: &InputFile, delimiter: u8, options: &LoadOptions) -> io::Result<TextReader> {
+        Ok(self.open_rows(input.text(self.encoding)?, delimiter, options)?.input)
     }
 
     fn fill_batches(
@@ -131,17 +151,19 @@ impl TextLayout {
         mut reader: DelimitedReader,
         batch: &mut RowBatch,
         mut pass_on: impl FnMut(&mut RowBatch) -> bool,
-    ) -> io::Result<()> {
+    ) -> io::Result<CsvSyntax> {
         let mut record = TextRecord::default();
+        reader.syntax = CsvSyntax::default();
         while pass_on(batch) {
             reader.read_simple(self.names.len(), batch)?;
             if !reader.read(&mut record)? {
                 break;
             }
             self.check_width(&record)?;
+            reader.syntax.is_irregular |= record.cells.len() != self.names.len();
             batch.push(&record);
         }
-        Ok(())
+        Ok(reader.syntax)
     }
 
     /// A reader at the first row of data.

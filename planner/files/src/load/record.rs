@@ -55,3 +55,31 @@ impl TextRecord {
 pub(super) fn malformed(line: u64, reason: &str) -> io::Error {
     io::Error::other(format!("line {line}: {reason}"))
 }
+
+/// What the rows of a delimited file have shown of its syntax.
+#[derive(Clone, Copy, Default)]
+pub(super) struct CsvSyntax {
+    /// Whether COPY would read some row in another way, as it would a blank one or one with spaces around a value.
+    pub is_irregular: bool,
+    /// A bit for each [`LineEnd`] that occurs.
+    line_ends: u8,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum LineEnd {
+    Lf,
+    CrLf,
+    Cr,
+}
+
+impl CsvSyntax {
+    #[inline]
+    pub(super) fn add_line_end(&mut self, end: LineEnd) {
+        self.line_ends |= 1 << end as u8;
+    }
+
+    /// Whether COPY's CSV format gives the same cells.
+    pub(super) fn is_standard(self) -> bool {
+        !self.is_irregular && self.line_ends.count_ones() <= 1
+    }
+}

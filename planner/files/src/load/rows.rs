@@ -1,7 +1,8 @@
-//! Turns a file into the data of a COPY: Parquet as it is where COPY can read it, and all else in COPY's text format.
+//! Turns a file into the data of a COPY: Parquet and CSV as they are where COPY reads them as we do, and all else in
+//! COPY's text format.
 
 use std::collections::HashMap;
-use std::io::Read;
+use std::io::{self, Read};
 use std::sync::atomic::Ordering;
 
 use arrow::array::AsArray;
@@ -19,7 +20,7 @@ use super::dates::{
     write_reordered,
 };
 use super::file::{LoadFile, is_instant};
-use super::input::BLOCK_BYTES;
+use super::input::{BLOCK_BYTES, TextReader};
 use super::layout::TextLayout;
 use super::numbers::{parse, split_digits, write_number};
 use super::options::{EpochUnit, LoadOptions, is_missing, show_value};
@@ -60,10 +61,27 @@ impl FileCopy {
             })
     }
 
-    /// Passes the data to `send` until that returns false. Blocks of text end with whole rows.
-    pub fn write(&self, options: &LoadOptions, mut send: impl FnMut(Bytes) -> bool) -> Result<(), SqlError> {
+    /// The file's delimiter, if COPY reads its rows as they are.
+    pub(super) fn csv_delimiter(&self, options: &LoadOptions) -> Option<u8> {
+        let mut pairs = self.file.columns.iter().zip(&self.conversions);
+        let is_unchanged = self.file.standard_width == Some(self.conversions.len())
+            && self.columns_with_gaps(options).is_some()
+            && pairs.all(|(column, of)| column.profile.markers.is_empty() || of.target.sql_type == SqlType::Text);
+        self.file.layout.as_ref()?.delimiter.filter(|_| is_unchanged)
+    }
+
+    /// Passes the data for [`Self::statement`] to `send` until that returns false.
+    pub fn write(&self, options: &LoadOptions, send: impl FnMut(Bytes) -> bool) -> Result<(), SqlError> {
+        match self.file.layout.as_ref().zip(self.csv_delimiter(options)) {
+            Some((layout, delimiter)) => self.pass_on(layout.rows_text(&self.file.input, delimiter, options), send),
+            None => self.write_converted(options, send),
+        }
+    }
+
+    /// Like [`Self::write`], but never as CSV. Blocks of text end with whole rows.
+    pub fn write_converted(&self, options: &LoadOptions, mut send: impl FnMut(Bytes) -> bool) -> Result<(), SqlError> {
         if self.is_sent_as_parquet() {
-            return self.write_parquet(send).map_err(|error| self.file.input.unreadable(&error));
+            return self.pass_on(self.file.input.decompressed(), send);
         }
         if let Some(layout) = &self.file.layout {
             return self.write_text(layout, options, send);
@@ -231,11 +249,13 @@ impl FileCopy {
         Ok(())
     }
 
-    fn write_parquet(&self, mut send: impl FnMut(Bytes) -> bool) -> std::io::Result<()> {
-        let mut contents = self.file.input.decompressed()?;
+    fn pass_on(&self, contents: io::Result<TextReader>, mut send: impl FnMut(Bytes) -> bool) -> Result<(), SqlError> {
+        let unreadable = |error| self.file.input.unreadable(&error);
+        let mut contents = contents.map_err(unreadable)?;
         loop {
             let mut block = Vec::with_capacity(BLOCK_BYTES);
-            if contents.by_ref().take(BLOCK_BYTES as u64).read_to_end(&mut block)? == 0 || !send(block.into()) {
+            let size = contents.by_ref().take(BLOCK_BYTES as u64).read_to_end(&mut block).map_err(unreadable)?;
+            if size == 0 || !send(block.into()) {
                 return Ok(());
             }
         }
@@ -260,7 +280,7 @@ impl FileCopy {
         options: &LoadOptions,
         mut visit: impl FnMut(&TextRecord) -> bool,
     ) -> Result<(), SqlError> {
-        let changed = || self.file.input.unreadable(&std::io::Error::other("it has changed since the load began"));
+        let changed = || self.file.input.unreadable(&io::Error::other("it has changed since the load began"));
         let file = self
             .file
             .open_parquet()?

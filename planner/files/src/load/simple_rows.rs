@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use super::record::CellKind;
+use super::record::{CellKind, CsvSyntax, LineEnd};
 use super::row_batch::{CellSpan, RowBatch, RowSpan};
 
 /// One bit of a `u64` for each byte.
@@ -21,6 +21,7 @@ struct RowScan<'a> {
     format: &'a SimpleRows,
     text: &'a [u8],
     batch: &'a mut RowBatch,
+    syntax: &'a mut CsvSyntax,
     line: u64,
     row_start: usize,
     field_start: usize,
@@ -35,12 +36,13 @@ struct RowScan<'a> {
 
 impl SimpleRows {
     /// Appends the simple rows at the start of `text`, of which the first is in `line`. Returns their size.
-    pub(super) fn split(&self, text: &[u8], line: u64, batch: &mut RowBatch) -> usize {
+    pub(super) fn split(&self, text: &[u8], line: u64, batch: &mut RowBatch, syntax: &mut CsvSyntax) -> usize {
         let first_cell = batch.cells.len();
         let mut scan = RowScan {
             format: self,
             text,
             batch,
+            syntax,
             line,
             row_start: 0,
             field_start: 0,
@@ -75,7 +77,7 @@ impl RowScan<'_> {
                 && self.text[self.field_start] != b' '
                 && !matches!(previous, b' ' | b'\r');
             if is_bare {
-                positions(ends).try_for_each(|at| self.end_bare_field(offset + at))?;
+                self.end_bare_fields(offset, ends)?;
             } else {
                 positions(ends | others).try_for_each(|at| self.read_byte(offset + at))?;
             }
@@ -84,11 +86,20 @@ impl RowScan<'_> {
         Some(())
     }
 
-    /// For a field without quotes, and without spaces around it.
+    /// For fields without quotes, and without spaces around them. The loop keeps its state in registers.
     #[inline]
-    fn end_bare_field(&mut self, at: usize) -> Option<()> {
-        let kind = if at == self.field_start { CellKind::Null } else { CellKind::Untyped };
-        self.end_field(self.field_start..at, kind, at)
+    fn end_bare_fields(&mut self, offset: usize, ends: u64) -> Option<()> {
+        let (text, batch_offset, mut start) = (self.text, self.batch.bytes.len(), self.field_start);
+        for at in positions(ends).map(|at| offset + at) {
+            let kind = if at == start { CellKind::Null } else { CellKind::Untyped };
+            self.batch.cells.push(CellSpan::new(batch_offset, start..at, kind));
+            start = at + 1;
+            if text[at] == b'\n' {
+                self.end_row(at)?;
+            }
+        }
+        self.field_start = start;
+        Some(())
     }
 
     #[inline]
@@ -104,6 +115,7 @@ impl RowScan<'_> {
             }
             byte => return (byte >= b' ' && byte != b'\\').then_some(()),
         };
+        let is_quoted = self.quote_count > 0;
         let (range, kind) = match std::mem::take(&mut self.quote_count) {
             0 => trimmed(text, start..end),
             _ if text[end - 1] != b'"' => return None,
@@ -113,19 +125,14 @@ impl RowScan<'_> {
             }
         };
         self.has_trimmed_field |= range != (start..end);
-        self.end_field(range, kind, at)
-    }
-
-    /// `at` is the delimiter or line break after the field.
-    #[inline]
-    fn end_field(&mut self, range: Range<usize>, kind: CellKind, at: usize) -> Option<()> {
+        self.syntax.is_irregular |= if is_quoted { range.is_empty() } else { range != (start..end) };
         self.batch.cells.push(CellSpan::new(self.batch.bytes.len(), range, kind));
         self.field_start = at + 1;
-        if self.text[at] == b'\n' { self.end_row() } else { Some(()) }
+        if text[at] == b'\n' { self.end_row(at) } else { Some(()) }
     }
 
-    #[inline]
-    fn end_row(&mut self) -> Option<()> {
+    /// `at` is the line feed.
+    fn end_row(&mut self, at: usize) -> Option<()> {
         let cells = &mut self.batch.cells[self.first_cell..];
         if cells.len() != self.format.width || cells.iter().all(|cell| cell.length == 0) {
             return None;
@@ -135,7 +142,8 @@ impl RowScan<'_> {
             cells.iter_mut().filter(|cell| cell.length == 0).for_each(|cell| cell.kind = CellKind::Null);
         }
         let cells = self.first_cell..self.batch.cells.len();
-        (self.row_start, self.first_cell) = (self.field_start, cells.end);
+        (self.row_start, self.first_cell) = (at + 1, cells.end);
+        self.syntax.add_line_end(if self.text[at - 1] == b'\r' { LineEnd::CrLf } else { LineEnd::Lf });
         let is_bare = !std::mem::take(&mut self.has_trimmed_field);
         self.batch.rows.push(RowSpan { line: self.line, cells, is_unescaped: true, is_bare });
         self.line += 1;

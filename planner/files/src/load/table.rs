@@ -139,10 +139,11 @@ impl TablePlan {
 impl FileCopy {
     /// `table` is quoted already.
     #[must_use]
-    pub fn statement(&self, table: &str) -> String {
-        match self.is_sent_as_parquet() {
-            false => self.text_statement(table),
-            true => format!("COPY {table} FROM STDIN (FORMAT parquet)"),
+    pub fn statement(&self, table: &str, options: &LoadOptions) -> String {
+        match self.csv_delimiter(options).map(char::from) {
+            Some(delimiter) => format!("{} (FORMAT csv, DELIMITER '{delimiter}')", self.text_statement(table)),
+            None if self.is_sent_as_parquet() => format!("COPY {table} FROM STDIN (FORMAT parquet)"),
+            None => self.text_statement(table),
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
+use meridian_pgtypes::copy::{CopyDecoder, CopyFormat, CopyOptions};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -85,7 +87,7 @@ fn batches_give_the_profiles_and_the_data_of_single_rows() {
         }
         let Ok(plan) = TablePlan::try_new(vec![file], &[], None, &options) else { continue };
         let (mut by_batch, mut by_row) = (Vec::new(), Vec::new());
-        let batches = plan.copies[0].write(&options, |block| {
+        let batches = plan.copies[0].write_converted(&options, |block| {
             by_batch.extend_from_slice(&block);
             true
         });
@@ -100,6 +102,40 @@ fn batches_give_the_profiles_and_the_data_of_single_rows() {
         }
     }
     assert!(converted_count > 60, "{converted_count}");
+}
+
+#[test]
+fn copy_reads_the_same_rows_from_a_file_that_is_sent_as_it_is() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut unconverted_count = 0;
+    for seed in 0..3000 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let (path, options) = (directory.path().join("t.csv"), random_options(&mut random));
+        std::fs::write(&path, almost_standard_file(&mut random, options.delimiter.unwrap())).unwrap();
+        let input = InputFile::open(&path, "t.csv".to_owned(), Arc::default()).unwrap();
+        let Ok(file) = LoadFile::read(input, &options, Arc::new(|_| Ok(()))) else { continue };
+        let Ok(plan) = TablePlan::try_new(vec![file], &[], None, &options) else { continue };
+        let copy = &plan.copies[0];
+        let Some(delimiter) = copy.csv_delimiter(&options) else { continue };
+        let (mut csv, mut text) = (Vec::new(), Vec::new());
+        let append = |data: &mut Vec<u8>, block: &[u8]| {
+            data.extend_from_slice(block);
+            true
+        };
+        copy.write(&options, |block| append(&mut csv, &block)).unwrap();
+        copy.write_rows(&options, |_, row| append(&mut text, row)).unwrap();
+        let decode = |format: CopyOptions, data: &[u8]| -> Option<RecordBatch> {
+            let columns: Vec<_> = copy.columns().map(|column| (column.name.clone(), column.sql_type.clone())).collect();
+            let mut decoder = CopyDecoder::new(format, &columns, options.format.clone());
+            decoder.push(data).ok()?;
+            decoder.finish().ok()?
+        };
+        let expected = decode(CopyOptions::of_format(CopyFormat::Text), &text);
+        let found = decode(CopyOptions { delimiter, ..CopyOptions::of_format(CopyFormat::Csv) }, &csv);
+        assert_eq!(found, expected, "seed {seed}");
+        unconverted_count += usize::from(found.is_some());
+    }
+    assert!(unconverted_count > 500, "{unconverted_count}");
 }
 
 #[test]
@@ -141,4 +177,26 @@ fn random_file(random: &mut StdRng, delimiter: u8, is_long: bool) -> String {
         lines.extend(random.random_ratio(1, 50).then(String::new));
     }
     lines.join(end)
+}
+
+/// Has one odd value, row or line end, at any place.
+fn almost_standard_file(random: &mut StdRng, delimiter: u8) -> String {
+    let columns: Vec<_> = (0..random.random_range(1..5)).map(|_| *USUAL.choose(random).unwrap()).collect();
+    let (delimiter, ends) = (char::from(delimiter).to_string(), ["\n", "\n", "\r\n", "\r"]);
+    let mut rows: Vec<Vec<&str>> = vec![["a", "b", "c", "d"][..columns.len()].to_vec()];
+    for _ in 0..random.random_range(1..20) {
+        rows.push(columns.iter().map(|usual| *usual[..3].choose(random).unwrap()).collect());
+    }
+    let mut line_ends = vec![*ends.choose(random).unwrap(); rows.len()];
+    let (row, column) = (random.random_range(1..rows.len()), random.random_range(0..columns.len()));
+    match random.random_range(0..12) {
+        0 => line_ends[row] = ends.choose(random).unwrap(),
+        1 => line_ends[rows.len() - 1] = "",
+        2 => rows[row].fill(""),
+        3 => rows[row].push(""),
+        4 => rows[row] = vec![["", "\\."].choose(random).unwrap()],
+        5 => rows[row][column] = ["\"a\" ", " \"a\"", "a\u{c}", "\"a\r\nb\"", "a\"b\"c"].choose(random).unwrap(),
+        _ => rows[row][column] = ODD.choose(random).unwrap(),
+    }
+    rows.iter().zip(line_ends).map(|(row, end)| row.join(&delimiter) + end).collect()
 }

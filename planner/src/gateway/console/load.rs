@@ -92,7 +92,7 @@ async fn write(call: &mut Call, load: &Arc<PlannedLoad>, table: &str, create: Op
         start_statement(call, create).await?;
         finish_text(&mut call.recorder, &call.session, create);
     }
-    let statement = load.plan.copies[0].statement(table);
+    let statement = load.plan.copies[0].statement(table, &load.request.options);
     let row_count = match copy(call, load, &statement).await {
         // The line numbers of COPY count the converted rows, not the lines of the file.
         Err(error) if is_about_row(&error) => {

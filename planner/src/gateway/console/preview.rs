@@ -25,7 +25,7 @@ pub fn first_rows(
     budget: MemoryBudget,
 ) -> Result<Vec<Value>, SqlError> {
     let mut first = Bytes::new();
-    copy.write(options, |block| {
+    copy.write_converted(options, |block| {
         first = block;
         false
     })?;
