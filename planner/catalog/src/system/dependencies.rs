@@ -21,7 +21,7 @@ use super::constants::PG_CLASS;
 use super::objects::StatementObjects;
 use super::policy_rules;
 use super::policy_rules::Rule;
-use super::relations::{of_statement, relation_of};
+use super::relations::{built_in, of_statement, relation_of};
 use super::row_policies::PG_POLICY;
 use super::values::Named;
 use crate::routines::lookup::definition_of;
@@ -35,10 +35,9 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
     match relation {
         "pg_rewrite" => {
             let views = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::View(_)));
-            views
-                .map(|view| rule(relation_of(&view)))
-                .chain(policy_rules::all(catalog).iter().map(policy_rule))
-                .collect()
+            let built_in = built_in().iter().filter(|relation| relation.is_view()).map(|view| view.oid);
+            let rules = built_in.chain(views.map(|view| relation_of(&view))).map(rule);
+            rules.chain(policy_rules::all(catalog).iter().map(policy_rule)).collect()
         }
         "pg_depend" => {
             let objects = StatementObjects::new(catalog.clone());

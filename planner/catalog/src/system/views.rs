@@ -60,8 +60,11 @@ fn materialized_row(catalog: &StatementCatalog, view: &RelationRow) -> Option<Na
     ])
 }
 
-/// The query of a view that a user made.
+/// The query of a view. A built-in one has none, but tools like pgAdmin fail on NULL.
 pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String> {
+    if let Some(view) = built_in().iter().find(|relation| relation.oid == oid && relation.is_view()) {
+        return Some(format!(" SELECT * FROM {}.{} /* built into the server */;", view.schema, view.name));
+    }
     let objects = catalog.objects();
     let ObjectKind::View(view) = &objects.iter().find(|object| relation_of(object) == oid)?.kind else { return None };
     // The stored text leaves out `public`, which a reader without it on the search path needs.
