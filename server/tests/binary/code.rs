@@ -79,4 +79,12 @@ async fn check_job(sql: &Sql) {
     sql.run(r#"SET ROLE owner; SELECT add_job('work', '1 hour', '{"a": "b"}'); RESET ROLE"#).await;
     sql.wait_for("SELECT proc_name, sqlerrcode FROM timescaledb_information.job_errors", &["work|42501"]).await;
     assert_eq!(sql.rows("TABLE log").await, ["owner|b|1000"]);
+
+    let jobs = "SELECT count(*) FROM timescaledb_information.jobs WHERE proc_name = 'work'";
+    sql.run("CREATE SCHEMA j; CREATE PROCEDURE j.work(id int, config jsonb) LANGUAGE sql AS 'SELECT 1'").await;
+    sql.run("SELECT add_job('j.work', '1 day', scheduled => false)").await;
+    sql.run("BEGIN; DROP SCHEMA j CASCADE; ROLLBACK").await;
+    assert_eq!(sql.one(jobs).await, "2");
+    sql.run("DROP SCHEMA j CASCADE").await;
+    assert_eq!(sql.one(jobs).await, "1");
 }

@@ -156,6 +156,12 @@ impl DdlExecutor<'_> {
         let mut all =
             tables.chain(others.iter().map(|of| format!("{} {}.{}", kind_of(of).word(), of.namespace, of.name)));
         all.try_for_each(|member| self.cascade_to(cascade, &format!("schema {schema}"), &member))?;
+        let is_member = |procedure: &str| Name::parse(procedure).is_ok_and(|of| of.schema.as_deref() == Some(schema));
+        for job in self.session.current_catalog().jobs() {
+            if job.action.is_some() && is_member(&job.procedure) {
+                self.session.open_mut()?.deferred().push(Command::DropJob { id: job.id });
+            }
+        }
         self.empty_schema(schema, cancel).await
     }
 

@@ -38,7 +38,7 @@ const VIEW_WAIT: Duration = Duration::from_secs(15);
 
 impl StatementCatalog {
     /// All jobs by id, with the changes of the open transaction.
-    pub(crate) fn jobs(&self) -> Vec<Arc<Job>> {
+    pub fn jobs(&self) -> Vec<Arc<Job>> {
         let mut jobs: BTreeMap<JobId, Arc<Job>> = self.view.jobs().map(|job| (job.id, Arc::clone(job))).collect();
         let deferred = self.deferred.as_ref().map(|deferred| deferred.commands()).unwrap_or_default();
         for command in self.overlay.jobs.iter().chain(&deferred) {
