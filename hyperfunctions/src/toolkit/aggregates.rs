@@ -9,7 +9,7 @@ use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
 
-use super::makers::Maker;
+use super::makers::SummaryKind;
 use super::states::Timeline;
 use super::summary::Summary;
 use crate::failures::no_such_function;
@@ -30,29 +30,29 @@ const HEARTBEATS: Forms =
     &[&[Timestamptz, Timestamptz, Interval, Interval], &[Timestamptz, Timestamptz, Interval, Interval, Text]];
 const FREQUENCIES: Forms = &[&[BigInt, BigInt], &[BigInt, Text], &[BigInt, Double, BigInt], &[BigInt, Double, Text]];
 
-const AGGREGATES: [(&str, Maker, Forms); 22] = [
-    ("counter_agg", Maker::Counter, BOUNDED),
-    ("gauge_agg", Maker::Gauge, BOUNDED),
-    ("state_agg", Maker::States, &[&[Timestamptz, Text], &[Timestamptz, BigInt]]),
-    ("time_weight", Maker::TimeWeight, &[&[Text, Timestamptz, Double]]),
-    ("lttb", Maker::Lttb, &[&[Timestamptz, Double, BigInt]]),
-    ("timevector", Maker::Series, &[&[Timestamptz, Double]]),
-    ("asap_smooth", Maker::Smooth, &[&[Timestamptz, Double, BigInt]]),
-    ("heartbeat_agg", Maker::Heartbeats, HEARTBEATS),
-    ("min_n", Maker::Least, EXTREMES),
-    ("max_n", Maker::Greatest, EXTREMES),
-    ("min_n_by", Maker::Least, EXTREMES_BY),
-    ("max_n_by", Maker::Greatest, EXTREMES_BY),
-    ("mcv_agg", Maker::Frequencies, FREQUENCIES),
-    ("candlestick_agg", Maker::Candle, &[&[Timestamptz, Double, Double]]),
-    ("stats_agg", Maker::Statistics, &[&[Double], &[Double, Double]]),
-    ("percentile_agg", Maker::Sketch, &[&[Double]]),
-    ("uddsketch", Maker::Sketch, &[&[BigInt, Double, Double]]),
-    ("tdigest", Maker::Digest, &[&[BigInt, Double]]),
-    ("approx_count_distinct", Maker::Distinct, &[&[Any]]),
-    ("hyperloglog", Maker::Distinct, &[&[BigInt, Any]]),
-    ("rollup", Maker::Rollup, &[&[Bytes]]),
-    ("rolling", Maker::Rollup, &[&[Bytes]]),
+const AGGREGATES: [(&str, SummaryKind, Forms); 22] = [
+    ("counter_agg", SummaryKind::Counter, BOUNDED),
+    ("gauge_agg", SummaryKind::Gauge, BOUNDED),
+    ("state_agg", SummaryKind::States, &[&[Timestamptz, Text], &[Timestamptz, BigInt]]),
+    ("time_weight", SummaryKind::TimeWeight, &[&[Text, Timestamptz, Double]]),
+    ("lttb", SummaryKind::Lttb, &[&[Timestamptz, Double, BigInt]]),
+    ("timevector", SummaryKind::Series, &[&[Timestamptz, Double]]),
+    ("asap_smooth", SummaryKind::Smooth, &[&[Timestamptz, Double, BigInt]]),
+    ("heartbeat_agg", SummaryKind::Heartbeats, HEARTBEATS),
+    ("min_n", SummaryKind::Least, EXTREMES),
+    ("max_n", SummaryKind::Greatest, EXTREMES),
+    ("min_n_by", SummaryKind::Least, EXTREMES_BY),
+    ("max_n_by", SummaryKind::Greatest, EXTREMES_BY),
+    ("mcv_agg", SummaryKind::Frequencies, FREQUENCIES),
+    ("candlestick_agg", SummaryKind::Candle, &[&[Timestamptz, Double, Double]]),
+    ("stats_agg", SummaryKind::Statistics, &[&[Double], &[Double, Double]]),
+    ("percentile_agg", SummaryKind::Sketch, &[&[Double]]),
+    ("uddsketch", SummaryKind::Sketch, &[&[BigInt, Double, Double]]),
+    ("tdigest", SummaryKind::Digest, &[&[BigInt, Double]]),
+    ("approx_count_distinct", SummaryKind::Distinct, &[&[Any]]),
+    ("hyperloglog", SummaryKind::Distinct, &[&[BigInt, Any]]),
+    ("rollup", SummaryKind::Rollup, &[&[Bytes]]),
+    ("rolling", SummaryKind::Rollup, &[&[Bytes]]),
 ];
 
 pub(crate) fn aggregates() -> Vec<Arc<AggregateUDF>> {
@@ -66,7 +66,7 @@ pub(crate) fn aggregates() -> Vec<Arc<AggregateUDF>> {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Summarize {
     name: &'static str,
-    maker: Maker,
+    maker: SummaryKind,
     takes: Forms,
     signature: Signature,
 }
@@ -114,7 +114,7 @@ impl AggregateUDFImpl for Summarize {
 
 #[derive(Debug)]
 struct Parts {
-    maker: Maker,
+    maker: SummaryKind,
     /// One summary, or several that wait to be joined in the order of time.
     parts: Vec<Summary>,
     /// Memory of the periods in all parts.
@@ -137,7 +137,7 @@ impl Parts {
 impl Accumulator for Parts {
     fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
         match self.maker {
-            Maker::Rollup => self.merge_batch(columns),
+            SummaryKind::Rollup => self.merge_batch(columns),
             _ if columns.iter().any(|column| column.is_empty()) => Ok(()),
             maker => maker.summarize(columns)?.map_or(Ok(()), |summary| self.add(summary)),
         }

@@ -41,7 +41,7 @@ impl Candle {
         Self { open, high, low, close, volume, turnover: typical * volume.unwrap_or(0.0) }
     }
 
-    /// Of trades at one time, the first row opens and closes. NaN is neither high nor low beside a number.
+    /// With equal timestamps, the first row gives the open and the close. High and low prefer any number to NaN.
     pub(super) fn merged(self, other: Self) -> Self {
         let extreme = |own: Point, next: Point, is_beyond: bool| {
             let is_earlier = next.value == own.value && next.time < own.time;

@@ -10,7 +10,7 @@ pub(super) enum ValueType {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Extremes {
+pub(super) struct ExtremeValues {
     #[prost(uint64, tag = "1")]
     pub capacity: u64,
     #[prost(bool, tag = "2")]
@@ -22,11 +22,11 @@ pub(super) struct Extremes {
     pub has_data: bool,
     /// After [`Self::compact`] the most extreme one is first, and among equal ones the earliest row.
     #[prost(message, repeated, tag = "5")]
-    pub entries: Vec<Entry>,
+    pub entries: Vec<ExtremeEntry>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Entry {
+pub(super) struct ExtremeEntry {
     /// An integer, a time, or the [`float_key`] of a float.
     #[prost(sfixed64, tag = "1")]
     pub key: i64,
@@ -35,14 +35,14 @@ pub(super) struct Entry {
     pub data: Option<String>,
 }
 
-impl Extremes {
+impl ExtremeValues {
     pub(super) fn has_parameters_of(&self, other: &Self) -> bool {
         let parameters = |of: &Self| (of.capacity, of.keeps_greatest, of.value_type, of.has_data);
         parameters(self) == parameters(other)
     }
 
     /// Sorts only when the entries have doubled, so that single rows cost no more than a batch.
-    pub(super) fn extend(&mut self, entries: impl IntoIterator<Item = Entry>) {
+    pub(super) fn extend(&mut self, entries: impl IntoIterator<Item = ExtremeEntry>) {
         for entry in entries {
             self.entries.push(entry);
             if self.entries.len() as u64 / 2 >= self.capacity {
@@ -70,7 +70,7 @@ impl Extremes {
     /// Takes the first entry's data for the length of all, since counting them would take long.
     pub(super) fn heap_bytes(&self) -> usize {
         let data_bytes = self.entries.first().and_then(|entry| entry.data.as_ref()).map_or(0, String::len);
-        self.entries.capacity() * size_of::<Entry>() + self.entries.len() * data_bytes
+        self.entries.capacity() * size_of::<ExtremeEntry>() + self.entries.len() * data_bytes
     }
 }
 

@@ -14,7 +14,7 @@ pub(super) const SKEW_DEFAULT: f64 = 1.1;
 const CAPACITY_MAX: f64 = 1e6;
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Frequencies {
+pub(super) struct FrequencySketch {
     /// Number of values that the user has asked for.
     #[prost(uint64, tag = "1")]
     pub wanted: u64,
@@ -44,7 +44,7 @@ pub(super) struct ValueCount {
     pub most: u64,
 }
 
-impl Frequencies {
+impl FrequencySketch {
     /// The exact summary of different values with their counts.
     pub(super) fn try_new(wanted: u64, skew: f64, counts: impl Iterator<Item = (String, u64)>) -> Result<Self> {
         if wanted == 0 || !(skew > 1.0 && skew.is_finite()) {
@@ -149,8 +149,8 @@ mod tests {
     #[test]
     fn true_counts_stay_within_the_bounds() {
         let values: Vec<u64> = (1..=3000_u64).map(|row| 3000 / (row * 7919 % 3000 + 1) + row % 5 * (row % 7)).collect();
-        let summary = |value: &u64| Frequencies::try_new(2, 2.0, [(value.to_string(), 1)].into_iter()).unwrap();
-        let joined = |mut all: Frequencies, next| {
+        let summary = |value: &u64| FrequencySketch::try_new(2, 2.0, [(value.to_string(), 1)].into_iter()).unwrap();
+        let joined = |mut all: FrequencySketch, next| {
             all.join(next);
             all
         };

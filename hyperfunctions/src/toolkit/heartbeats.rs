@@ -8,7 +8,7 @@ use crate::failures::refusal;
 
 /// From the start to before the end.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Span {
+pub(super) struct LiveRange {
     #[prost(sfixed64, tag = "1")]
     pub start: i64,
     #[prost(sfixed64, tag = "2")]
@@ -16,26 +16,26 @@ pub(super) struct Span {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Heartbeats {
+pub(super) struct HeartbeatSummary {
     /// The time that the summary stands for.
     #[prost(message, required, tag = "1")]
-    pub covered: Span,
+    pub covered: LiveRange,
     /// Microseconds that a heartbeat lasts.
     #[prost(int64, tag = "2")]
     pub liveness: i64,
     /// Sorted, with gaps between them. The last one may reach beyond the covered time, into the next summary.
     #[prost(message, repeated, tag = "3")]
-    pub live: Vec<Span>,
+    pub live: Vec<LiveRange>,
 }
 
-impl Span {
+impl LiveRange {
     pub(super) fn length(self) -> i64 {
         self.end.saturating_sub(self.start)
     }
 }
 
-impl Heartbeats {
-    pub(super) fn try_new(covered: Span, liveness: i64, mut times: Vec<i64>) -> Result<Self> {
+impl HeartbeatSummary {
+    pub(super) fn try_new(covered: LiveRange, liveness: i64, mut times: Vec<i64>) -> Result<Self> {
         if liveness <= 0 {
             return Err(invalid("the liveness of a heartbeat must be positive"));
         }
@@ -45,15 +45,18 @@ impl Heartbeats {
             if !(covered.start..covered.end).contains(&start) {
                 return Err(invalid("each heartbeat must lie within agg_duration after agg_start"));
             }
-            heartbeats.add(Span { start, end: start.saturating_add(liveness) });
+            heartbeats.add(LiveRange { start, end: start.saturating_add(liveness) });
         }
         Ok(heartbeats)
     }
 
-    fn add(&mut self, span: Span) {
+    fn add(&mut self, span: LiveRange) {
         let first = self.live.partition_point(|known| known.end < span.start);
         let count = self.live[first..].partition_point(|known| known.start <= span.end);
-        let around = |all: Span, known: &Span| Span { start: all.start.min(known.start), end: all.end.max(known.end) };
+        let around = |all: LiveRange, known: &LiveRange| LiveRange {
+            start: all.start.min(known.start),
+            end: all.end.max(known.end),
+        };
         let joined = self.live[first..first + count].iter().fold(span, around);
         self.live.splice(first..first + count, [joined]);
     }
@@ -64,14 +67,14 @@ impl Heartbeats {
         other.live.into_iter().for_each(|span| self.add(span));
     }
 
-    pub(super) fn live_ranges(&self) -> impl Iterator<Item = Span> {
-        self.live.iter().map(|span| Span { end: span.end.min(self.covered.end), ..*span })
+    pub(super) fn live_ranges(&self) -> impl Iterator<Item = LiveRange> {
+        self.live.iter().map(|span| LiveRange { end: span.end.min(self.covered.end), ..*span })
     }
 
-    pub(super) fn dead_ranges(&self) -> impl Iterator<Item = Span> {
+    pub(super) fn dead_ranges(&self) -> impl Iterator<Item = LiveRange> {
         let starts = [self.covered.start].into_iter().chain(self.live.iter().map(|span| span.end));
         let ends = self.live.iter().map(|span| span.start).chain([self.covered.end]);
-        starts.zip(ends).map(|(start, end)| Span { start, end }).filter(|gap| gap.start < gap.end)
+        starts.zip(ends).map(|(start, end)| LiveRange { start, end }).filter(|gap| gap.start < gap.end)
     }
 
     pub(super) fn is_live_at(&self, time: i64) -> Result<bool> {
@@ -87,18 +90,18 @@ impl Heartbeats {
             return Err(invalid("the previous heartbeat_agg must end before this one starts"));
         }
         if let Some(last) = earlier.live.last().filter(|last| last.end > self.covered.start) {
-            self.add(Span { start: self.covered.start, end: last.end });
+            self.add(LiveRange { start: self.covered.start, end: last.end });
         }
         Ok(())
     }
 
-    pub(super) fn trim(&mut self, to: Span) -> Result<()> {
+    pub(super) fn trim(&mut self, to: LiveRange) -> Result<()> {
         if to.start < self.covered.start || to.end > self.covered.end || to.start > to.end {
             return Err(invalid("a heartbeat_agg cannot be trimmed to a time that it does not cover"));
         }
         let end_max = to.end.saturating_add(self.liveness);
         self.live.retain_mut(|span| {
-            *span = Span { start: span.start.max(to.start), end: span.end.min(end_max) };
+            *span = LiveRange { start: span.start.max(to.start), end: span.end.min(end_max) };
             span.start < span.end.min(to.end)
         });
         self.covered = to;

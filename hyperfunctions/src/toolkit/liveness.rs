@@ -7,7 +7,7 @@ use arrow::datatypes::{Int64Type, IntervalMonthDayNanoType, TimestampMicrosecond
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
-use super::heartbeats::{Heartbeats, Span};
+use super::heartbeats::{HeartbeatSummary, LiveRange};
 use super::reading::{each, interval_of, lists, rows, span_at, summary_at, time_at, typed};
 use super::summary::Summary;
 use crate::form::Kind::{BigInt, Bool, Bytes, Interval, Text, Timestamptz, Timestamptzs};
@@ -38,26 +38,26 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     form::functions(ACCESSORS)
 }
 
-type Ranges = fn(Summary) -> Result<Vec<Span>>;
+type Ranges = fn(Summary) -> Result<Vec<LiveRange>>;
 
-fn heartbeats(summary: Summary, accessor: &str) -> Result<Heartbeats> {
+fn heartbeats(summary: Summary, accessor: &str) -> Result<HeartbeatSummary> {
     match summary {
         Summary::Heartbeats(heartbeats) => Ok(heartbeats),
         other => Err(other.lacks(accessor)),
     }
 }
 
-fn live(summary: Summary) -> Result<Vec<Span>> {
+fn live(summary: Summary) -> Result<Vec<LiveRange>> {
     Ok(heartbeats(summary, "live_ranges")?.live_ranges().collect())
 }
 
-fn dead(summary: Summary) -> Result<Vec<Span>> {
+fn dead(summary: Summary) -> Result<Vec<LiveRange>> {
     Ok(heartbeats(summary, "dead_ranges")?.dead_ranges().collect())
 }
 
 fn duration(columns: &[ArrayRef], ranges: Ranges) -> Result<ArrayRef> {
     each::<IntervalMonthDayNanoType>(columns, 0, |summary, _| {
-        Ok(Some(interval_of(ranges(summary)?.into_iter().map(Span::length).fold(0, i64::saturating_add))))
+        Ok(Some(interval_of(ranges(summary)?.into_iter().map(LiveRange::length).fold(0, i64::saturating_add))))
     })
 }
 
@@ -65,7 +65,7 @@ fn count(columns: &[ArrayRef], ranges: Ranges) -> Result<ArrayRef> {
     each::<Int64Type>(columns, 0, |summary, _| Ok(Some(ranges(summary)?.len() as i64)))
 }
 
-fn times(columns: &[ArrayRef], ranges: Ranges, part: fn(Span) -> i64) -> Result<ArrayRef> {
+fn times(columns: &[ArrayRef], ranges: Ranges, part: fn(LiveRange) -> i64) -> Result<ArrayRef> {
     let list = |summary| Ok(ranges(summary)?.into_iter().map(part).map(Some).collect());
     typed(Timestamptzs, &lists::<TimestampMicrosecondType>(columns, list)?)
 }
@@ -87,19 +87,19 @@ fn trim_to(columns: &[ArrayRef]) -> Result<ArrayRef> {
     changed(columns, "trim_to", |own, row| {
         let start = if columns[1].is_valid(row) { time_at(&columns[1], row) } else { own.covered.start };
         if columns[2].is_null(row) {
-            return own.trim(Span { start, ..own.covered });
+            return own.trim(LiveRange { start, ..own.covered });
         }
         let starts: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![start]));
         let zone = columns.get(3).map(|zones| zones.slice(row, 1));
         let (start, end) = span_at(&starts, &columns[2].slice(row, 1), zone.as_ref(), 0)?;
-        own.trim(Span { start, end })
+        own.trim(LiveRange { start, end })
     })
 }
 
 fn changed(
     columns: &[ArrayRef],
     accessor: &str,
-    change: impl Fn(&mut Heartbeats, usize) -> Result<()>,
+    change: impl Fn(&mut HeartbeatSummary, usize) -> Result<()>,
 ) -> Result<ArrayRef> {
     let summaries = rows(&columns[..1], 0, |summary, row| {
         let mut own = heartbeats(summary, accessor)?;

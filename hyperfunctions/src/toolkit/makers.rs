@@ -15,9 +15,9 @@ use super::candle::Candle;
 use super::courses::{Counter, Weighted};
 use super::digest::Digest;
 use super::distinct::{Distinct, PRECISION_DEFAULT, PRECISIONS};
-use super::extremes::{Entry, Extremes, ValueType, float_key};
-use super::frequencies::{Frequencies, SKEW_DEFAULT};
-use super::heartbeats::{Heartbeats, Span};
+use super::extremes::{ExtremeEntry, ExtremeValues, ValueType, float_key};
+use super::frequencies::{FrequencySketch, SKEW_DEFAULT};
+use super::heartbeats::{HeartbeatSummary, LiveRange};
 use super::points::{Bounds, LTTB_POINTS_MIN, Point, Points};
 use super::reading::span_at;
 use super::sketch::{BUCKETS_DEFAULT, ERROR_DEFAULT, Sketch};
@@ -32,7 +32,7 @@ use crate::number::arithmetic::doubles;
 use crate::number::numerics::UNLIMITED;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Maker {
+pub(super) enum SummaryKind {
     Counter,
     Gauge,
     States,
@@ -52,7 +52,7 @@ pub(super) enum Maker {
     Rollup,
 }
 
-impl Maker {
+impl SummaryKind {
     /// The summary of some rows; `None` if they give nothing to keep. Parameters are taken from the first row.
     pub(super) fn summarize(self, columns: &[ArrayRef]) -> Result<Option<Summary>> {
         let converted = |column: &ArrayRef| match column.data_type() {
@@ -104,7 +104,7 @@ impl Maker {
                     Some(integers) => counts_of(integers.iter()),
                     None => counts_of(texts_of(values).iter()),
                 };
-                let frequencies = Frequencies::try_new(integer(count), skew, counts.into_iter())?;
+                let frequencies = FrequencySketch::try_new(integer(count), skew, counts.into_iter())?;
                 (frequencies.total > 0).then_some(Summary::Frequencies(frequencies))
             }
             (Self::Candle, [times, prices, volumes]) => {
@@ -165,9 +165,10 @@ fn heartbeats(times: &ArrayRef, parameters: &[ArrayRef]) -> Result<Option<Summar
     let ([start, length, liveness, zone @ ..], true) = (parameters, all_valid(parameters, row)) else {
         return Err(refusal(NULL_VALUE_NOT_ALLOWED, "the start and the intervals of heartbeat_agg must not be NULL"));
     };
-    let span = |length: &ArrayRef| span_at(start, length, zone.first(), row).map(|(start, end)| Span { start, end });
+    let span =
+        |length: &ArrayRef| span_at(start, length, zone.first(), row).map(|(start, end)| LiveRange { start, end });
     let times = times.as_primitive::<TimestampMicrosecondType>().iter().flatten().collect();
-    Ok(Some(Summary::Heartbeats(Heartbeats::try_new(span(length)?, span(liveness)?.length(), times)?)))
+    Ok(Some(Summary::Heartbeats(HeartbeatSummary::try_new(span(length)?, span(liveness)?.length(), times)?)))
 }
 
 fn extremes(
@@ -186,8 +187,10 @@ fn extremes(
     };
     let text = |row: usize| data.filter(|texts| texts.is_valid(row)).map(|texts| texts_of(texts).value(row).to_owned());
     let (value_type, has_data) = (value_type as i32, data.is_some());
-    let mut extremes = Extremes { capacity, keeps_greatest, value_type, has_data, entries: Vec::new() };
-    extremes.extend(keys.into_iter().enumerate().filter_map(|(row, key)| Some(Entry { key: key?, data: text(row) })));
+    let mut extremes = ExtremeValues { capacity, keeps_greatest, value_type, has_data, entries: Vec::new() };
+    extremes.extend(
+        keys.into_iter().enumerate().filter_map(|(row, key)| Some(ExtremeEntry { key: key?, data: text(row) })),
+    );
     Ok((!extremes.entries.is_empty()).then_some(Summary::Extremes(extremes)))
 }
 

@@ -8,8 +8,8 @@ use arrow::datatypes::{ArrowPrimitiveType, Float64Type, Int64Type, TimestampMicr
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
-use super::extremes::{Extremes, ValueType, float_of};
-use super::frequencies::{Frequencies, ValueCount};
+use super::extremes::{ExtremeValues, ValueType, float_of};
+use super::frequencies::{FrequencySketch, ValueCount};
 use super::reading::{each, lists, rows, typed};
 use super::summary::Summary;
 use crate::form::Kind::{BigInt, BigInts, Bytes, Double, Doubles, Text, Texts, Timestamptzs};
@@ -51,14 +51,14 @@ fn times(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn data(columns: &[ArrayRef]) -> Result<ArrayRef> {
     text_lists(rows(columns, 0, |summary, _| match summary {
-        Summary::Extremes(Extremes { has_data: true, entries, .. }) => {
+        Summary::Extremes(ExtremeValues { has_data: true, entries, .. }) => {
             Ok(Some(entries.into_iter().map(|entry| entry.data).collect()))
         }
         other => Err(other.lacks("into_values")),
     })?)
 }
 
-fn frequencies(summary: Summary) -> Result<Frequencies> {
+fn frequencies(summary: Summary) -> Result<FrequencySketch> {
     match summary {
         Summary::Frequencies(frequencies) => Ok(frequencies),
         other => Err(other.lacks("topn")),
@@ -73,7 +73,7 @@ fn top(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-fn texts(columns: &[ArrayRef], choose: impl Fn(Frequencies, usize) -> Result<Vec<ValueCount>>) -> Result<ArrayRef> {
+fn texts(columns: &[ArrayRef], choose: impl Fn(FrequencySketch, usize) -> Result<Vec<ValueCount>>) -> Result<ArrayRef> {
     text_lists(rows(columns, 0, |summary, row| {
         Ok(Some(choose(frequencies(summary)?, row)?.into_iter().map(|counter| Some(counter.value)).collect()))
     })?)

@@ -10,9 +10,9 @@ use super::candle::Candle;
 use super::courses::{Counter, Weighted};
 use super::digest::Digest;
 use super::distinct::{Distinct, PRECISIONS};
-use super::extremes::Extremes;
-use super::frequencies::Frequencies;
-use super::heartbeats::{Heartbeats, Span};
+use super::extremes::ExtremeValues;
+use super::frequencies::FrequencySketch;
+use super::heartbeats::{HeartbeatSummary, LiveRange};
 use super::points::{Bounds, Point, Points};
 use super::sketch::Sketch;
 use super::states::Timeline;
@@ -48,11 +48,11 @@ pub(super) enum Summary {
     #[prost(message, tag = "11")]
     StateRows(Timeline),
     #[prost(message, tag = "12")]
-    Heartbeats(Heartbeats),
+    Heartbeats(HeartbeatSummary),
     #[prost(message, tag = "13")]
-    Extremes(Extremes),
+    Extremes(ExtremeValues),
     #[prost(message, tag = "14")]
-    Frequencies(Frequencies),
+    Frequencies(FrequencySketch),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -171,7 +171,7 @@ impl Summary {
         match self {
             Self::Sketch(sketch) => sketch.heap_bytes(),
             Self::Distinct(distinct) => distinct.heap_bytes(),
-            Self::Heartbeats(heartbeats) => heartbeats.live.capacity() * size_of::<Span>(),
+            Self::Heartbeats(heartbeats) => heartbeats.live.capacity() * size_of::<LiveRange>(),
             Self::Extremes(extremes) => extremes.heap_bytes(),
             Self::Frequencies(frequencies) => frequencies.heap_bytes(),
             Self::Points(all) => all.points.capacity() * size_of::<Point>(),

@@ -9,7 +9,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, LazyLock};
 
 pub use self::function::{
-    Absent, Comparison, Function, Handle, Implementation, Kind, Parameter, Pattern, Special, Transition, Volatility,
+    Absent, AggregateTransition, Comparison, Function, Handle, Implementation, Kind, Parameter, Pattern, Special,
+    Volatility,
 };
 
 const TABLES: [&str; 15] = [

@@ -10,7 +10,7 @@ use super::literals::{literal, null};
 use super::{Binder, Parameters};
 use crate::Result;
 use crate::overloads::Arguments;
-use crate::registry::Transition;
+use crate::registry::AggregateTransition;
 use crate::tree::{Aggregate, Call, Expr, Node, Query, Source};
 use crate::types::{Field, Type};
 
@@ -70,7 +70,7 @@ impl Binder<'_> {
     }
 }
 
-fn state_type(transition: &Transition, call: &Call) -> Result<Type> {
+fn state_type(transition: &AggregateTransition, call: &Call) -> Result<Type> {
     let state = &transition.state;
     if let crate::registry::Pattern::Exact(of) = state {
         return Ok(of.clone());

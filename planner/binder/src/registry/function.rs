@@ -33,13 +33,13 @@ pub struct Function {
     pub is_strict: bool,
     pub implementation: Implementation,
     /// Only a user's aggregate has one.
-    pub transition: Option<Box<Transition>>,
+    pub transition: Option<Box<AggregateTransition>>,
     pub description: &'static str,
 }
 
 /// How a user's aggregate goes from row to row.
 #[derive(Debug)]
-pub struct Transition {
+pub struct AggregateTransition {
     pub state: Pattern,
     pub initial: Option<String>,
     pub step: Name,

@@ -16,7 +16,9 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_binder::registry::{self, Absent, Function, Implementation, Kind, Parameter, Pattern, Transition};
+use meridian_planner_binder::registry::{
+    self, Absent, AggregateTransition, Function, Implementation, Kind, Parameter, Pattern,
+};
 use meridian_planner_binder::tree::Call;
 use meridian_planner_binder::types::{self, Enums, Field, Record, record_of};
 use meridian_planner_logical::plan::Planning;
@@ -145,13 +147,14 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
         }
         _ => pattern(&columns[0].1),
     };
-    let transition = routine.aggregate.as_deref().zip(callee.state.as_ref()).map(|(options, state)| Transition {
-        state: pattern(state),
-        initial: options.initial.clone(),
-        step: options.step.clone(),
-        finish: options.finish.clone(),
-        finish_takes_arguments: options.finish_takes_arguments,
-    });
+    let transition =
+        routine.aggregate.as_deref().zip(callee.state.as_ref()).map(|(options, state)| AggregateTransition {
+            state: pattern(state),
+            initial: options.initial.clone(),
+            step: options.step.clone(),
+            finish: options.finish.clone(),
+            finish_takes_arguments: options.finish_takes_arguments,
+        });
     Function {
         name: routine.name.name.clone(),
         schema: Some(routine.name.schema.clone().unwrap_or_else(|| PUBLIC.to_owned())),

@@ -19,7 +19,7 @@ use super::closure::Closure;
 
 /// The steps of a user's aggregate. Each is a [`Closure`] over the state and the arguments.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Steps {
+pub(crate) struct FoldSteps {
     pub initial: ScalarUDF,
     pub next: ScalarUDF,
     /// For a strict step: the state after the first row without NULLs, if the initial one is NULL.
@@ -31,7 +31,7 @@ pub(crate) struct Steps {
 }
 
 /// The aggregate whose result is the last state.
-pub(crate) fn fold(routine: &str, steps: Steps) -> Arc<AggregateUDF> {
+pub(crate) fn fold(routine: &str, steps: FoldSteps) -> Arc<AggregateUDF> {
     let name = format!("{routine}[{}]", steps.next.name());
     Arc::new(Fold { name, steps: Arc::new(steps), signature: Signature::variadic_any(Volatility::Immutable) }.into())
 }
@@ -45,11 +45,11 @@ pub(crate) fn over_rows(function: Arc<AggregateUDF>, result: DataType) -> Scalar
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Fold {
     name: String,
-    steps: Arc<Steps>,
+    steps: Arc<FoldSteps>,
     signature: Signature,
 }
 
-impl Steps {
+impl FoldSteps {
     fn evaluate(step: &ScalarUDF, columns: &[ArrayRef]) -> Result<ArrayRef> {
         match step.inner().downcast_ref::<Closure>() {
             Some(closure) => closure.evaluate(columns),
@@ -87,7 +87,7 @@ impl AggregateUDFImpl for Fold {
 
 #[derive(Debug)]
 struct FoldState {
-    steps: Arc<Steps>,
+    steps: Arc<FoldSteps>,
     /// One value.
     state: ArrayRef,
     /// Whether there has been a state. A strict step keeps a later NULL for good.
@@ -122,7 +122,7 @@ impl Accumulator for FoldState {
             };
             let values = arguments.iter().map(|values| values.slice(row, 1));
             let inputs: Vec<ArrayRef> = [Arc::clone(&self.state)].into_iter().chain(values).collect();
-            (self.state, self.has_started) = (Steps::evaluate(step, &inputs)?, true);
+            (self.state, self.has_started) = (FoldSteps::evaluate(step, &inputs)?, true);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use meridian_planner_binder::tree::{self, Node};
 use super::aggregates::{Clauses, Sink};
 use super::{Frame, Lowering, Result, Value, lost};
 use crate::functions::closure::{Over, capture_inputs, input_schema};
-use crate::functions::fold::{Steps, fold, over_rows};
+use crate::functions::fold::{FoldSteps, fold, over_rows};
 use crate::rules::guards::guard;
 use crate::rules::nested_cases::compile_closure;
 
@@ -81,7 +81,7 @@ impl Lowering<'_> {
         self.invoke(&over_rows(function, aggregate.result.arrow(None)), vec![rows])
     }
 
-    fn steps(&mut self, aggregate: &tree::Aggregate) -> Result<Steps> {
+    fn steps(&mut self, aggregate: &tree::Aggregate) -> Result<FoldSteps> {
         let body = aggregate.call.body.as_ref().ok_or_else(|| lost("the steps of an aggregate"))?;
         let types = [&aggregate.result].into_iter().chain(aggregate.call.arguments.iter().map(|argument| &argument.of));
         let mut variables = Vec::new();
@@ -98,7 +98,7 @@ impl Lowering<'_> {
             if matches!(step.function.implementation, Implementation::Kernel("array_append"))
                 && step.arguments.iter().all(|argument| matches!(argument.node, Node::Column(_))));
         let (state_type, argument_count) = (variables[0].data_type.clone(), variables.len() - 1);
-        Ok(Steps { initial, next, seed: compiled.next(), appends, state_type, argument_count })
+        Ok(FoldSteps { initial, next, seed: compiled.next(), appends, state_type, argument_count })
     }
 
     /// Compiles a new state, which is the first variable.
