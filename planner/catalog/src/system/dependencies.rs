@@ -209,6 +209,10 @@ fn of_constraints(catalog: &StatementCatalog) -> Vec<Named> {
     for table in &tables {
         for constraint in table.constraints.iter().filter(|of| !matches!(of.kind, ConstraintKind::Check(_))) {
             rows.push(between(address(constraint), (PG_CLASS, table.id.0), "a"));
+            // By this row, pgAdmin tells the index of a key from other indexes.
+            if matches!(&constraint.kind, ConstraintKind::Key(key) if !key.is_index) {
+                rows.push(between((PG_CLASS, constraint.oid), address(constraint), "i"));
+            }
             let Some(foreign) = constraint.foreign() else { continue };
             rows.push(between(address(constraint), (PG_CLASS, foreign.table.0), "n"));
             let other = tables.iter().find(|other| other.id == foreign.table);

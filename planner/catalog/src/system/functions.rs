@@ -26,7 +26,7 @@ use super::relations::schemas as all_schemas;
 use super::tool_functions::TOOL_FUNCTIONS;
 use super::types::{type_name, type_row};
 use super::values::Value;
-use super::views::{updatable_columns, view_query};
+use super::views::{updatable_columns, view_query, view_rule};
 use super::{code, comments, constraints, enums, notifications, roles, sequences, signals, statements};
 use crate::actor::role_name;
 use crate::relation::Relation;
@@ -109,7 +109,9 @@ static FUNCTIONS: &[Function] = &[
     absent("pg_get_partkeydef", &[Number]),
     absent("pg_get_partition_constraintdef", &[Number]),
     strict("pg_get_ruledef", &[Number, Flag], 1, GivesText, |context, arguments| {
-        Ok(super::policy_rules::definition(&context.objects.catalog, arguments.oid(0))?.into())
+        let (catalog, oid) = (&context.objects.catalog, arguments.oid(0));
+        let of_view = || view_rule(catalog, context.objects.relation(oid?)?);
+        Ok(super::policy_rules::definition(catalog, oid)?.or_else(of_view).into())
     }),
     strict("pg_get_serial_sequence", &[Text, Text], 2, GivesText, |context, arguments| {
         let table = object(context, arguments, 0, CatalogType::Regclass)?;

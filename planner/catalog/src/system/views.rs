@@ -77,6 +77,13 @@ pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String>
     Some(format!(" {};", map_relations(&view.query, &mut qualify).ok()?))
 }
 
+/// The definition of a view's rule in `pg_rewrite`.
+pub(super) fn view_rule(catalog: &StatementCatalog, view: &RelationRow) -> Option<String> {
+    let [schema, name] = [&view.schema, &view.name].map(|name| meridian_hyperfunctions::quote_identifier(name));
+    let query = view_query(catalog, view.oid)?;
+    Some(format!("CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {schema}.{name} DO INSTEAD {query}"))
+}
+
 /// For each column of a relation, whether it can be assigned. `None` if the relation takes no writes at all.
 pub(super) fn updatable_columns(catalog: &StatementCatalog, relation: &RelationRow) -> Option<Vec<bool>> {
     if !relation.is_view() {

@@ -2,6 +2,7 @@
 
 import importlib
 import os
+import re
 import sys
 import sysconfig
 import time
@@ -28,6 +29,7 @@ client = app.test_client()
 # The built-in objects in these differ by design, so the lists are only opened.
 BUILT_IN = {"cast", "catalog", "extension", "language", "role", "tablespace"}
 OPENED = {("database", "app"), ("role", "meridian"), ("tablespace", "pg_default"), ("language", "plpgsql")}
+OPENED |= {("schema", "public")}
 FIRST_USER_OID = 16384
 TABS = ["obj", "sql", "stats", "dependency", "dependent"]
 
@@ -56,9 +58,8 @@ def tab(kind: str, action: str, ids: str) -> Any:
 def open_list(kind: str, ids: str) -> str:
     call(f"/browser/{kind}/obj/{ids}/")
     for node in sorted(call(f"/browser/{kind}/nodes/{ids}/"), key=lambda node: node["label"]):
-        if kind == "schema" and node["_id"] < FIRST_USER_OID and node["label"] != "public":
-            continue
-        if kind not in BUILT_IN | {"database"} or (kind, node["label"]) in OPENED:
+        is_own = node["_id"] >= FIRST_USER_OID or node["_type"] == "column"
+        if (is_own and kind not in BUILT_IN | {"database"}) or (kind, node["label"]) in OPENED:
             open_node(node, ids)
     return "listed"
 
@@ -69,7 +70,7 @@ def open_children(kind: str, ids: str) -> None:
         if listed == "constraints":
             for constraint in call(f"/browser/constraints/nodes/{ids}/"):
                 open_node(constraint, ids)
-        else:
+        elif kind != "trigger":  # Its child is its function, which the schema lists too.
             step(f"list of {listed}", partial(open_list, listed, ids))
 
 
@@ -84,7 +85,8 @@ def open_node(node: dict[str, Any], parent: str) -> None:
 def result(editor: int) -> Any:
     while (answer := call(f"/sqleditor/poll/{editor}"))["status"] == "Busy":
         time.sleep(0.05)
-    return answer["result"], [(sent["channel"], sent["payload"]) for sent in answer.get("notifies") or []]
+    shown = re.sub(r"PID \d+", "PID", answer["result"]) if isinstance(answer["result"], str) else answer["result"]
+    return shown, [(sent["channel"], sent["payload"]) for sent in answer.get("notifies") or []]
 
 
 def query(sql: str) -> Any:
@@ -100,6 +102,9 @@ database = psql("SELECT oid FROM pg_database WHERE datname = 'app'").strip()
 step("refresh", lambda: call(f"/browser/server/nodes/1/{server}") or call(f"/browser/server/connect/1/{server}"))
 step("statistics", partial(tab, "server", "stats", f"1/{server}"))
 open_children("server", f"1/{server}")
+catalog, view = psql("SELECT relnamespace, oid FROM pg_class WHERE relname = 'pg_tables'").strip().split("|")
+for action in TABS[:2]:
+    step(f"built-in view {action}", partial(tab, "view", action, f"1/{server}/{database}/{catalog}/{view}"))
 for panel in ["activity", "locks", "prepared", "config", "replication_stats", "replication_slots"]:
     step(panel, lambda panel=panel: type(call(f"/dashboard/{panel}/{server}")).__name__)
 charts = "session_stats,tps_stats,ti_stats,to_stats,bio_stats"
