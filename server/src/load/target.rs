@@ -47,8 +47,9 @@ impl<'a> TargetTable<'a> {
     /// Runs `create` and the COPY in one transaction. Returns the number of rows.
     pub(super) async fn load(&self, create: &str, copy: &FileCopy, options: &LoadOptions) -> Result<u64, Failure> {
         let (input, table) = (&copy.file.input, literal(self.name));
+        // An error of the COMMIT could not be traced to its row.
         self.client
-            .batch_execute(&format!("BEGIN; {create}"))
+            .batch_execute(&format!("BEGIN; SET CONSTRAINTS ALL IMMEDIATE; {create}"))
             .await
             .tried(&format!("create the table {}", self.name))?;
         // The key stops a second load of the same file that runs at the same time.

@@ -51,7 +51,7 @@ pub(super) async fn find(
     options: &LoadOptions,
     failure: &DbError,
 ) -> Result<Option<RejectedRow>, tokio_postgres::Error> {
-    client.batch_execute("ROLLBACK; BEGIN").await?;
+    client.batch_execute("ROLLBACK; BEGIN; SET CONSTRAINTS ALL IMMEDIATE").await?;
     let search = RowSearch { client, statement: copy.text_statement(table) };
     let (mut batch, mut found) = (RowBatch::default(), Ok(None));
     let read = tokio::task::block_in_place(|| {

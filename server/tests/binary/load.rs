@@ -249,7 +249,7 @@ async fn a_bad_file_loads_nothing_and_the_same_command_resumes() {
 #[tokio::test]
 async fn a_row_that_violates_a_constraint_is_reported_with_its_line() {
     let site = LoadSite::start().await;
-    site.sql.run("CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n > 0), parent int REFERENCES t, note text)").await;
+    site.sql.run("CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n > 0), parent int REFERENCES t INITIALLY DEFERRED, note text)").await;
     site.write("check.csv", "Title\nid,n,note\n1,1,\"two\nlines\"\n\n2,0,x\n3,-1,x\n");
     site.assert_fails("check.csv --table t", "check.csv, line 6, column n: new row for relation \"t\" violates");
     // The first key lies in an earlier batch than its duplicate.

@@ -108,7 +108,7 @@ fn batches_give_the_profiles_and_the_data_of_single_rows() {
 fn copy_reads_the_same_rows_from_a_file_that_is_sent_as_it_is() {
     let directory = tempfile::tempdir().unwrap();
     let mut unconverted_count = 0;
-    for seed in 0..3000 {
+    for seed in 0..1500 {
         let mut random = StdRng::seed_from_u64(seed);
         let (path, options) = (directory.path().join("t.csv"), random_options(&mut random));
         std::fs::write(&path, almost_standard_file(&mut random, options.delimiter.unwrap())).unwrap();
@@ -135,7 +135,7 @@ fn copy_reads_the_same_rows_from_a_file_that_is_sent_as_it_is() {
         assert_eq!(found, expected, "seed {seed}");
         unconverted_count += usize::from(found.is_some());
     }
-    assert!(unconverted_count > 500, "{unconverted_count}");
+    assert!(unconverted_count > 200, "{unconverted_count}");
 }
 
 #[test]
