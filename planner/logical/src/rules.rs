@@ -20,6 +20,7 @@ pub(crate) mod multisets;
 pub(crate) mod null_keys;
 mod late_projections;
 mod twin_timestamps;
+mod empty_batches;
 pub(crate) mod optimizer;
 pub(crate) mod lateral_sets;
 pub(crate) mod subqueries;

@@ -27,6 +27,7 @@ use meridian_planner_base::supervision::{checkpoint, interruptible};
 use super::bare_columns::BareColumns;
 use super::decorrelate::IdleLaterals;
 use super::dependencies::guard_of;
+use super::empty_batches::SkipEmptyBatches;
 use super::group_conditions::FilterPushDown;
 use super::late_projections::{computes_earlier, has_indivisible_join, hides_join_order};
 use super::long_chains::SimplifyBalanced;
@@ -70,6 +71,7 @@ pub(crate) fn physical_rules(joins: PhysicalRule) -> Vec<PhysicalRule> {
     let selection = JoinSelection::new();
     let place = rules.iter().position(|rule| rule.name() == selection.name()).unwrap_or(0);
     rules[place] = joins;
+    rules.push(Arc::new(SkipEmptyBatches));
     rules.push(Arc::new(UnbufferedFilters));
     rules.push(Arc::new(ShowLists));
     rules.into_iter().map(|rule| Arc::new(Checked(rule)) as PhysicalRule).collect()

@@ -109,3 +109,7 @@ CREATE SEQUENCE n;
 SELECT setval('n', nextval('n')) / (SELECT min(v) FROM t);
 --> error 22012
 SELECT currval('n');
+SELECT has_table_privilege('no.such', 'SELECT') WHERE EXISTS (SELECT FROM pg_class WHERE relname = 'such');
+SELECT current_setting('no.such') WHERE EXISTS (SELECT FROM t WHERE id < 0);
+SELECT to_date('zz', 'YYYY'), 'no'::text::regclass WHERE EXISTS (SELECT FROM t WHERE id < 0);
+SELECT random() < 2 WHERE EXISTS (SELECT FROM t WHERE id > 0);
