@@ -164,6 +164,8 @@ struct Frame {
     is_in_long_or: bool,
     /// Whether the level has a LIMIT without a sort or an aggregate, and so reads only a part of its input.
     stops_early: bool,
+    /// Whether the level has a LIMIT that must stop the side effects of its select list.
+    limits_effects: bool,
     /// The terms of WHERE that filter the sorted rows, until the limit has enough.
     terms_after_sort: Vec<Expr>,
     /// The last subquery that stands for a row, and its depth. The binder repeats it for each field.

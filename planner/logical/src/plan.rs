@@ -310,7 +310,8 @@ pub(crate) fn with_order_of_keys(query: &Query) -> Option<Query> {
 }
 
 /// A query that makes no calls for the rows after the first `count`; `None` if nobody could tell the difference.
-fn with_limit_on_calls(query: &Query, count: usize) -> Option<Query> {
+#[must_use]
+pub fn with_limit_on_calls(query: &Query, count: usize) -> Option<Query> {
     let has_one_row = query.relations.is_empty() && query.sets.is_empty();
     if has_one_row || query.with_ties || query.volatility != Volatility::Effects && !calls_routine(query) {
         return None;

@@ -165,8 +165,12 @@ impl RoutineInterpreter<'_> {
             return self.return_rows(frame, vec![value]);
         }
         let mut rows = ResultRows::default();
-        for sql in statements {
-            rows = self.run_sql(frame, sql).await?;
+        let takes_one_row = !callee.routine.returns_set && callee.result != Declared::Void;
+        for (number, sql) in (1..).zip(statements) {
+            rows = match takes_one_row && number == statements.len() {
+                true => self.first_rows(frame, sql, 1).await?,
+                false => self.run_sql(frame, sql).await?,
+            };
         }
         match callee.result {
             Declared::Void => Ok(()),

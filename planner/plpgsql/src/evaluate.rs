@@ -41,7 +41,9 @@ impl RoutineInterpreter<'_> {
         count: usize,
     ) -> Result<ResultRows, SqlError> {
         let runnable = self.runnable(frame, sql)?;
-        let [statement @ Statement::Query(_)] = &*runnable.statements else { return self.run(runnable).await };
+        let [statement @ (Statement::Query(_) | Statement::LockingQuery(_))] = &*runnable.statements else {
+            return self.run(runnable).await;
+        };
         let query = NestedStatement { statement, text: &runnable.text, variables: &runnable.variables };
         let outcome = with_stack(self.executor.execute_first(query, count)).await?;
         self.collect_up_to(outcome, count).await

@@ -45,7 +45,8 @@ impl Lowering<'_> {
             self.has_effects |= query.volatility == Volatility::Effects || calls_routine(query);
         }
         let stops_early = query.limit.is_some() && query.order.is_empty() && query.groups.is_none();
-        self.in_frame(Frame { stops_early, ..frame }, |lowering| {
+        let limits_effects = query.limit.is_some() && self.has_acting_target(query);
+        self.in_frame(Frame { stops_early, limits_effects, ..frame }, |lowering| {
             let ctes = lowering.ctes(query)?;
             let Rows { plan, columns: keys } = lowering.before_targets(query)?;
             lowering.frame().is_in_target = true;

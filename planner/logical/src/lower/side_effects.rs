@@ -23,6 +23,17 @@ impl Lowering<'_> {
         }
     }
 
+    /// Whether the select list itself has a call whose effect shows.
+    pub(super) fn has_acting_target(&self, query: &Query) -> bool {
+        let acts = |routine: &String| self.statement.relations.has_visible_effects(routine);
+        query.volatility == Volatility::Effects
+            && query.targets.iter().flat_map(StateAccess::within).any(|access| match access {
+                StateAccess::Anything => query.all_volatile_routines().iter().any(acts),
+                StateAccess::ReadSequence | StateAccess::ReadSetting | StateAccess::ReadClock => false,
+                _ => true,
+            })
+    }
+
     /// Computes the targets whose calls interfere. Their `values` then read a column of the returned plan.
     pub(super) fn order_effects(
         &mut self,

@@ -33,10 +33,13 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         mut snapshot: StatementSnapshot,
     ) -> Result<Outcome, SqlError> {
-        if self.values_read(&merge.join, &merge.table, context)
+        let acts = merge.matched.iter().any(|change| change.assigned.is_some())
+            && self.constraints_write(&merge.table, context.catalog);
+        if acts
+            || self.values_read(&merge.join, &merge.table, context)
             || merge.matched.iter().any(|change| self.sees_earlier_changes(change, context))
         {
-            let count = Box::pin(self.merge_singly(merge, context, snapshot)).await?;
+            let count = Box::pin(self.merge_singly(merge, acts, context, snapshot)).await?;
             return Ok(Outcome::Done { tag: format!("MERGE {count}") });
         }
         let context = &context.with_input(Arc::new(self.spool_join(merge, context).await?));

@@ -319,9 +319,16 @@ impl WriteExecutor<'_> {
         if event == TriggerEvent::Delete {
             return Ok((kept, gone, come));
         }
-        let planning = self.session.planning(&self.triggers()?.catalog);
+        let mut catalog = self.triggers()?.catalog.clone();
+        let writes = self.constraints_write(table, &catalog);
+        if writes {
+            // Within a checker, the transaction belongs to another session than the one that made the catalog.
+            catalog = self.session.with_code(catalog);
+        }
+        let planning = self.session.planning(&catalog);
         let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;
-        let come = maker.complete(&columns, kept.true_count())?;
+        let complete = |_: &Self| maker.complete(&columns, kept.true_count());
+        let come = if writes { self.with_writes(complete).await? } else { complete(self)? };
         Ok((kept, gone, come))
     }
 

@@ -341,7 +341,8 @@ pub(super) fn check_nested(statement: &Statement, is_reader: bool) -> Result<(),
                 Err(SqlError::unsupported("COPY without a URL, DECLARE and DISCARD ALL are not supported in routines"))
             }
             _ if is_reader => Err(SqlError::unsupported("this call of a function may only read").with_hint(
-                "A function that writes must be VOLATILE. It cannot write from ON CONFLICT, a policy or the cursor of a DECLARE statement.",
+                "A function that writes must be VOLATILE. It cannot write from ON CONFLICT, a policy, a referential action, \
+                 ALTER TABLE or the cursor of a DECLARE statement.",
             )),
             _ => Ok(()),
         }

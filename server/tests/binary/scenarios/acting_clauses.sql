@@ -77,3 +77,25 @@ SELECT earlier FROM counted ORDER BY 1;
 CREATE FUNCTION deep(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN (SELECT CASE WHEN n = 0 THEN 1 / n ELSE deep(n - 1) END + (SELECT g FROM t WHERE id = 1)); END $$;
 SELECT deep(24);
 --> error 22012
+
+-- A check may write after a BEFORE trigger, and in a MERGE.
+SELECT seen() IS NULL;
+CREATE TABLE checked (a int CHECK (logged('check ' || a) <> ''), b text DEFAULT logged('default'));
+INSERT INTO checked VALUES (1, 'x'), (2, 'y');
+MERGE INTO checked USING (VALUES (2)) v (k) ON a = k WHEN MATCHED THEN UPDATE SET a = 5, b = DEFAULT;
+SELECT seen();
+CREATE FUNCTION raised() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.a := NEW.a + 10; RETURN NEW; END';
+CREATE TRIGGER raised BEFORE INSERT OR UPDATE ON checked FOR EACH ROW EXECUTE FUNCTION raised();
+INSERT INTO checked VALUES (3, 'z'), (4, 'z');
+UPDATE checked SET a = 7 WHERE a = 1;
+MERGE INTO checked USING (VALUES (5)) v (k) ON a = k WHEN MATCHED THEN UPDATE SET a = 6;
+SELECT seen();
+SELECT * FROM checked;
+
+-- No call is made for a row that nobody reads.
+SELECT logged('limit') <> '', (SELECT count(*) FROM t u WHERE u.id < t.id) >= 0 FROM t LIMIT 1;
+SELECT logged('sorted ' || id), (SELECT count(*) FROM t u WHERE u.id < t.id) FROM t ORDER BY id DESC LIMIT 2;
+DO $$ DECLARE v text; BEGIN SELECT logged('locked ' || id) INTO v FROM t ORDER BY id FOR UPDATE; END $$;
+CREATE FUNCTION first_logged() RETURNS text LANGUAGE sql AS $$ SELECT logged('scalar ' || id) FROM t ORDER BY id $$;
+SELECT first_logged();
+SELECT seen();

@@ -9,6 +9,7 @@ use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::statement::{BoundInsert, CellGroup};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
 
 use crate::dml::constraint_checker::Upsert;
@@ -60,7 +61,7 @@ impl WriteExecutor<'_> {
     /// Whether a default or a check reads its own table.
     pub(in crate::dml) fn maker_reads(&self, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
         let reads = |text: &String| self.session.reads_table(RowCode::Expression(text), &maker.table, context.catalog);
-        maker.is_tied_to_statement && defaults_of(maker).chain(checks_of(maker)).any(reads)
+        maker.is_tied_to_statement && defaults_of(maker).chain(checks_of(&maker.table)).any(reads)
     }
 
     pub(in crate::dml) fn defaults_read(&self, maker: &RowMaker, catalog: &StatementCatalog) -> bool {
@@ -71,7 +72,13 @@ impl WriteExecutor<'_> {
     /// Whether a default or a check may write to any table.
     pub(in crate::dml) fn maker_writes(&self, maker: &RowMaker, catalog: &StatementCatalog) -> bool {
         let writes = |text: &String| self.session.effects_of(RowCode::Expression(text), catalog) == CodeEffects::Writes;
-        maker.is_tied_to_statement && defaults_of(maker).chain(checks_of(maker)).any(writes)
+        maker.is_tied_to_statement && defaults_of(maker).chain(checks_of(&maker.table)).any(writes)
+    }
+
+    /// Like [`Self::maker_writes`], for all defaults and checks of a table.
+    pub(in crate::dml) fn constraints_write(&self, table: &Table, catalog: &StatementCatalog) -> bool {
+        let writes = |text: &String| self.session.effects_of(RowCode::Expression(text), catalog) == CodeEffects::Writes;
+        table.schema.columns.iter().filter_map(|column| column.default.as_ref()).chain(checks_of(table)).any(writes)
     }
 
     /// Lends the transaction to the functions that `compute` calls.
@@ -228,7 +235,7 @@ fn defaults_of(maker: &RowMaker) -> impl Iterator<Item = &String> {
     omitted.filter_map(|(_, column)| column.default.as_ref())
 }
 
-fn checks_of(maker: &RowMaker) -> impl Iterator<Item = &String> {
-    let kinds = maker.table.constraints.iter().map(|constraint| &constraint.kind);
+fn checks_of(table: &Table) -> impl Iterator<Item = &String> {
+    let kinds = table.constraints.iter().map(|constraint| &constraint.kind);
     kinds.filter_map(|kind| if let ConstraintKind::Check(text) = kind { Some(text) } else { None })
 }

@@ -13,14 +13,17 @@ use meridian_planner_logical::spool::in_memory;
 use super::matched_twice;
 use crate::dml::constraint_checker::ChangeSequence;
 use crate::dml::executor::WriteExecutor;
+use crate::dml::routine_host::RoutineHost;
 use crate::dml::update_delete::touches_keys;
 use crate::dml::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 
 impl WriteExecutor<'_> {
+    /// `acts` tells whether the defaults or checks of an UPDATE may write.
     pub(super) async fn merge_singly(
         &mut self,
         merge: &BoundMerge,
+        acts: bool,
         context: &WriteContext<'_>,
         mut snapshot: StatementSnapshot,
     ) -> Result<u64, SqlError> {
@@ -54,7 +57,12 @@ impl WriteExecutor<'_> {
                     let mut search = self.search(&merge.matched[action], context).await?;
                     // A later filter would have this operation's own rows, and so skip their twins.
                     (search.seen, search.replaced) = (seen, replaced.or(search.replaced.take()));
-                    let changed = search.next_portion(usize::MAX).await?;
+                    let loan = if acts { self.session.lend_transaction() } else { None };
+                    let changed = search.next_portion(usize::MAX).await;
+                    if let Some(loan) = loan {
+                        self.session.reclaim_transaction(loan).await;
+                    }
+                    let changed = changed?;
                     if search.has_repeated {
                         return Err(matched_twice());
                     }
