@@ -65,6 +65,7 @@ use self::scope::Level;
 pub use self::updatable_views::check_takes_check_option;
 use crate::Result;
 use crate::catalog::Catalog;
+use crate::early_settings::check_query;
 use crate::session_calls::LoneCall;
 use crate::tree::{Query, Source};
 use crate::types::{Field, Type};
@@ -186,6 +187,7 @@ impl<'a> Binder<'a> {
 
     pub fn bind_query(mut self, query: &ast::Query, purpose: Purpose<'_>) -> Result<Query> {
         let bound = self.open_query(query, purpose.clause)?;
+        check_query(&bound)?;
         self.assigned(Query { locks_rows: self.locks_rows, ..bound }, purpose)
     }
 

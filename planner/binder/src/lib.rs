@@ -17,6 +17,7 @@ pub mod late_values;
 pub mod streamed_calls;
 pub mod session_calls;
 pub mod statement;
+mod early_settings;
 pub mod table_columns;
 pub mod catalog;
 pub mod variables;

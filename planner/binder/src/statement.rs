@@ -201,6 +201,8 @@ pub struct BoundLock {
     pub locked: Vec<Arc<Table>>,
     /// OFFSET and LIMIT of SKIP LOCKED. Skipped rows do not count, so both apply while locking.
     pub window: Option<OutputQuery>,
+    /// A further limit for SKIP LOCKED: the rows that the caller will read.
+    pub rows_max: usize,
     /// Whether a LATERAL subquery may have no row for an outer join, and so nothing to lock.
     pub skips_unmatched: bool,
     pub is_shared: bool,
@@ -318,7 +320,23 @@ impl BoundOperation {
 
     /// Visits the relations of all plans.
     pub(crate) fn visit_sources(&self, each: &mut dyn FnMut(&Source)) {
-        let queries: Vec<&OutputQuery> = match self {
+        self.queries().into_iter().for_each(|rows| visit_sources(&rows.query, 0, &mut |source, _| each(source)));
+    }
+
+    pub(crate) fn policies(&self) -> Vec<&WritePolicies> {
+        match self {
+            Self::Query(_) | Self::Lock(_) => Vec::new(),
+            Self::Insert(insert) => insert.all_policies().collect(),
+            Self::Change(change) => vec![&change.policies],
+            Self::Merge(merge) => {
+                let of_inserts = merge.unmatched.iter().flat_map(BoundInsert::all_policies);
+                merge.matched.iter().map(|change| &change.policies).chain(of_inserts).collect()
+            }
+        }
+    }
+
+    pub(crate) fn queries(&self) -> Vec<&OutputQuery> {
+        match self {
             Self::Query(rows) => vec![rows],
             Self::Lock(lock) => lock.window.iter().chain([&lock.rows]).collect(),
             // DO UPDATE runs for each batch of rows, and counts as two readers.
@@ -330,8 +348,7 @@ impl BoundOperation {
                 let inserted = merge.unmatched.iter().flat_map(BoundInsert::queries);
                 merge.matched.iter().map(|change| &change.rows).chain(inserted).chain([&merge.join]).collect()
             }
-        };
-        queries.into_iter().for_each(|rows| visit_sources(&rows.query, 0, &mut |source, _| each(source)));
+        }
     }
 }
 

@@ -187,3 +187,24 @@ async fn policies_hold_for_aggregates_chunks_the_tier_and_restored_tables() {
     let (_, descriptor) = files.iter().find(|(path, _)| path.ends_with("backups/1")).unwrap();
     assert_ne!(descriptor[8..12], [1, 0, 0, 0], "0.2.0 would restore the rows without their policies");
 }
+
+#[tokio::test]
+async fn a_statement_that_chooses_its_tenant_gets_no_rows_of_the_previous_one() {
+    let (_node, _, app) = readings().await;
+    app.run("SET app.tenant = 1").await;
+    let choice = "set_config('App.Tenant', '2', true)";
+    for query in [
+        format!("SELECT {choice}, (SELECT max(v) FROM m)"),
+        format!("WITH c AS MATERIALIZED (SELECT {choice}) SELECT v FROM c, m"),
+        format!("SELECT v FROM {choice}, m"),
+        format!("WITH c AS (SELECT {choice}) DELETE FROM m USING c"),
+        format!("WITH c AS (SELECT {choice}) UPDATE m SET v = 0 FROM c"),
+        format!("WITH c AS (SELECT {choice}) INSERT INTO m SELECT 9, 1, 1 FROM c"),
+        format!("WITH c AS (SELECT {choice}) MERGE INTO m USING c ON true WHEN MATCHED THEN DELETE"),
+    ] {
+        assert_eq!(app.fail(&query).await.0, "0A000", "{query}");
+    }
+    assert_eq!(app.one("SELECT set_config('app.other', '2', true), (SELECT max(v) FROM m)").await, "2|1");
+    assert_eq!(app.one("SELECT set_config('app.tenant', (SELECT max(v) + 1 FROM m)::text, false)").await, "2");
+    assert_eq!(app.one("SELECT max(v) FROM m").await, "2");
+}

@@ -58,6 +58,7 @@ impl Binder<'_> {
             tables: Vec::new(),
             locked: Vec::new(),
             window,
+            rows_max: usize::MAX,
             skips_unmatched,
             is_shared: locks.iter().all(|lock| lock.is_shared),
             wait,

@@ -10,7 +10,9 @@ use sqlparser::ast;
 use super::Binder;
 use super::updatable_views::UpdatableView;
 use crate::catalog::TargetCatalog;
+use crate::early_settings::check_statement;
 use crate::output::{ColumnUse, OutputQuery, is_uncorrelated, reader_of};
+use crate::registry::Volatility;
 use crate::statement::{BoundOperation, BoundStatement, StatementPart};
 use crate::tree::{COPIED_RELATIONS_MAX, Cte, Query, Source};
 use crate::{Result, deeper};
@@ -66,7 +68,7 @@ impl<'a> Binder<'a> {
         Ok(Query { locks_rows: inner.locks_rows, ..query? })
     }
 
-    pub(super) fn finish_statement(mut self, main: BoundOperation) -> BoundStatement {
+    pub(super) fn finish_statement(mut self, main: BoundOperation) -> Result<BoundStatement> {
         let mut parts = std::mem::take(&mut self.state().parts);
         let mut after_main = Vec::new();
         if !parts.is_empty() {
@@ -74,7 +76,9 @@ impl<'a> Binder<'a> {
             choose_stored(&mut parts, &reader_counts);
             after_main = schedule(&mut parts, &main);
         }
-        BoundStatement { parts, main, after_main, cell_parameters: std::mem::take(&mut self.state().cell_parameters) }
+        let cell_parameters = std::mem::take(&mut self.state().cell_parameters);
+        let statement = BoundStatement { parts, main, after_main, cell_parameters };
+        check_statement(&statement).map(|()| statement)
     }
 
     pub(super) fn add_part(&mut self, operation: BoundOperation, is_stored: bool) -> usize {
@@ -99,8 +103,9 @@ impl<'a> Binder<'a> {
         if !is_uncorrelated(&query) {
             return false;
         }
-        let operation = BoundOperation::Query(OutputQuery::new(query, ColumnUse::Internal));
-        let index = self.add_part(operation, cte.is_materialized == Some(true));
+        // Calls with side effects run once in any case, and must keep step with the rows of a single reader.
+        let is_stored = cte.is_materialized == Some(true) && query.volatility != Volatility::Effects;
+        let index = self.add_part(BoundOperation::Query(OutputQuery::new(query, ColumnUse::Internal)), is_stored);
         self.level().parts.push((cte.name.clone(), index, Some(cte.columns.clone())));
         true
     }

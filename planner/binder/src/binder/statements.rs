@@ -33,14 +33,14 @@ impl<'a> Binder<'a> {
             ast::Statement::Query(query) => self.main_query(query)?,
             write => self.write(write, with, ColumnUse::External)?,
         };
-        Ok(self.finish_statement(main))
+        self.finish_statement(main)
     }
 
     /// Binds an INSERT that has no other write and no row lock within it.
     pub fn bind_insert(mut self, targets: &'a dyn TargetCatalog, insert: &Insert) -> Result<BoundStatement> {
         self.begin_statement(targets, false);
         let bound = self.after_with(insert.with.as_ref(), |binder| binder.insert(insert, ColumnUse::External))?;
-        Ok(self.finish_statement(BoundOperation::Insert(bound.into())))
+        self.finish_statement(BoundOperation::Insert(bound.into()))
     }
 
     /// Binds the cells of an INSERT for another execution. They must be its [`Insert::simple_values`].
@@ -79,7 +79,7 @@ impl<'a> Binder<'a> {
             conflict: None,
             returning: None,
         };
-        Ok(self.finish_statement(BoundOperation::Insert(insert.into())))
+        self.finish_statement(BoundOperation::Insert(insert.into()))
     }
 
     /// `usage` is that of the columns of RETURNING.

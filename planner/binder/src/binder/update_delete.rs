@@ -13,6 +13,7 @@ use super::policies::{JudgedRows, commands_of};
 use super::scope::Item;
 use crate::Result;
 use crate::output::{ColumnUse, TARGET};
+use crate::registry::Volatility;
 use crate::statement::{BoundChange, WritePolicies};
 use crate::table_columns::visible_count;
 use crate::tree::{Expr, From};
@@ -51,6 +52,10 @@ impl Binder<'_> {
         let query = Arc::make_mut(&mut change.rows.query);
         query.relations = scope.relations;
         query.from = scope.from;
+        // Only the scope knows of the calls in the views and CTEs of FROM.
+        if scope.volatility >= Volatility::Volatile {
+            query.volatility = query.volatility.max(scope.volatility);
+        }
         Ok(BoundChange { returning, cursor, access, ..change })
     }
 

@@ -1,0 +1,114 @@
+//! Rejects a statement that chooses its own tenant, as `WITH s AS (SELECT set_config(...)) DELETE ...` does. A policy
+//! reads its settings before the statement runs, so on a pooled connection the rows would be the previous tenant's.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use meridian_planner_base::error::SqlError;
+
+use crate::Result;
+use crate::registry::{Implementation, Volatility};
+use crate::side_effects::{StateAccess, visit_with_views};
+use crate::statement::{BoundOperation, BoundStatement};
+use crate::tree::{Call, Expr, Node, Query, Source};
+
+/// The lower-case name of a setting; `None` if it is computed.
+type SettingName = Option<String>;
+
+pub(crate) fn check_query(query: &Query) -> Result<()> {
+    check(&early_settings(query), || policies_of(vec![query]))
+}
+
+pub(crate) fn check_statement(statement: &BoundStatement) -> Result<()> {
+    let queries = || statement.operations().flat_map(BoundOperation::queries);
+    // A query with inputs, such as RETURNING, runs for rows that have passed their policies.
+    let names: Vec<_> =
+        queries().filter(|rows| rows.inputs.is_none()).flat_map(|rows| early_settings(&rows.query)).collect();
+    check(&names, || {
+        let all = statement.operations().flat_map(BoundOperation::policies);
+        let checks: Vec<&Query> =
+            all.flat_map(|of| of.old_rows.iter().chain(&of.new_rows)).map(|check| &*check.passing.query).collect();
+        let conditions = checks.iter().flat_map(|check| check.expressions()).cloned();
+        conditions.chain(policies_of(queries().map(|rows| &*rows.query).chain(checks.clone()).collect())).collect()
+    })
+}
+
+fn check(names: &[SettingName], policies: impl FnOnce() -> Vec<Expr>) -> Result<()> {
+    if names.is_empty() || !policies().iter().any(|policy| names.iter().any(|name| may_read(policy, name))) {
+        return Ok(());
+    }
+    Err(SqlError::unsupported("a statement cannot change a setting that its own policies may read")
+        .with_hint("Call set_config() in an earlier statement of the transaction."))
+}
+
+/// The settings that a query changes apart from the rows of tables.
+fn early_settings(statement: &Query) -> Vec<SettingName> {
+    let mut names = Vec::new();
+    if statement.volatility != Volatility::Effects {
+        return names;
+    }
+    visit_with_views(statement, &mut |query| {
+        let targets = query.targets.iter().filter(|_| query.relations.is_empty());
+        let in_from = query.relations.iter().flat_map(|relation| relation.source.expressions());
+        for part in targets.chain(in_from).flat_map(Expr::own_parts) {
+            // A value from a protected table is meant to be read before the change.
+            if let Node::Call(call) = &part.node
+                && StateAccess::of_call(call) == Some(StateAccess::SetSetting)
+                && policies_of(subqueries_of(part).collect()).is_empty()
+            {
+                names.push(setting_of(call));
+            }
+        }
+    });
+    names
+}
+
+/// The policies of all tables that the queries read, also through views and other policies.
+fn policies_of(queries: Vec<&Query>) -> Vec<Expr> {
+    let (mut policies, mut known) = (Vec::new(), HashSet::new());
+    let mut waiting: Vec<Query> = queries.into_iter().cloned().collect();
+    while let Some(next) = waiting.pop() {
+        next.visit(&mut |query| {
+            for relation in &query.relations {
+                match &relation.source {
+                    Source::Table { table, .. } if let Some(policy) = &table.policy => {
+                        waiting.extend(subqueries_of(policy).cloned());
+                        policies.push(Expr::clone(policy));
+                    }
+                    Source::View { query, .. } | Source::Part { query: Some(query), .. }
+                        if known.insert(Arc::as_ptr(query)) =>
+                    {
+                        waiting.push(Query::clone(query));
+                    }
+                    _ => {}
+                }
+            }
+        });
+    }
+    policies
+}
+
+fn subqueries_of(expr: &Expr) -> impl Iterator<Item = &Query> {
+    expr.own_parts().filter_map(|part| if let Node::Subquery(_, query) = &part.node { Some(&**query) } else { None })
+}
+
+/// The role also decides which policies hold.
+fn may_read(policy: &Expr, name: &SettingName) -> bool {
+    let Some(name) = name.as_deref().filter(|name| !["role", "session_authorization"].contains(name)) else {
+        return true;
+    };
+    policy.any(&mut |part, _| match &part.node {
+        Node::Call(call) if matches!(call.function.implementation, Implementation::Routine(_)) => true,
+        Node::Call(call) if StateAccess::of_call(call) == Some(StateAccess::ReadSetting) => {
+            setting_of(call).is_none_or(|read| read == name)
+        }
+        _ => false,
+    })
+}
+
+fn setting_of(call: &Call) -> SettingName {
+    match &call.arguments.first()?.node {
+        Node::Constant(name) => Some(name.try_as_str()??.to_ascii_lowercase()),
+        _ => None,
+    }
+}
