@@ -310,10 +310,18 @@ pub(crate) fn with_order_of_keys(query: &Query) -> Option<Query> {
 }
 
 /// A query that makes no calls for the rows after the first `count`; `None` if nobody could tell the difference.
-#[must_use]
-pub fn with_limit_on_calls(query: &Query, count: usize) -> Option<Query> {
+fn with_limit_on_calls(query: &Query, count: usize) -> Option<Query> {
     let has_one_row = query.relations.is_empty() && query.sets.is_empty();
-    if has_one_row || query.with_ties || query.volatility != Volatility::Effects && !calls_routine(query) {
+    if has_one_row || query.volatility != Volatility::Effects && !calls_routine(query) {
+        return None;
+    }
+    with_limit(query, count)
+}
+
+/// A query that ends after `count` rows, if its own limit allows that.
+#[must_use]
+pub fn with_limit(query: &Query, count: usize) -> Option<Query> {
+    if query.with_ties {
         return None;
     }
     let count = tree::Expr::new(Node::Constant(ScalarValue::Int64(Some(count.try_into().ok()?))), Type::Int8);

@@ -26,6 +26,8 @@ async fn every_form_locks_its_rows_and_no_others() {
         "INSERT INTO u TABLE above",
         "DECLARE c CURSOR FOR TABLE above",
         "DO $$ BEGIN PERFORM * FROM above; END $$",
+        "DO $$ DECLARE n int; BEGIN SELECT key INTO n FROM t ORDER BY key FOR UPDATE; END $$",
+        "DO $$ DECLARE n int; BEGIN SELECT key INTO n FROM t ORDER BY key FOR UPDATE SKIP LOCKED; END $$",
         "CREATE TEMP TABLE t AS SELECT * FROM t WHERE key = 1 FOR UPDATE",
         "COPY (SELECT * FROM t WHERE key = 1 FOR UPDATE) TO STDOUT",
     ] {
@@ -68,4 +70,23 @@ async fn a_correlated_subquery_skips_or_awaits_a_locked_row() {
     assert_eq!(other.fail(&waiting).await.0, "40001");
     other.run("ROLLBACK").await;
     assert_eq!(other.one(&waiting).await, "11");
+}
+
+#[tokio::test]
+async fn a_worker_of_a_queue_processes_only_the_rows_up_to_its_own() {
+    let node = Node::start();
+    let (first, second) = (node.connect().await, node.connect().await);
+    first
+        .run(
+            "CREATE TABLE queue (id int PRIMARY KEY); INSERT INTO queue SELECT generate_series(1, 5);
+             CREATE TABLE tried (id int);
+             CREATE FUNCTION try(int) RETURNS int LANGUAGE sql AS 'INSERT INTO tried VALUES ($1) RETURNING id'",
+        )
+        .await;
+    let next = "SELECT try(id) FROM queue ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
+    assert_eq!(first.one(&format!("BEGIN; {next}")).await, "1");
+    // As in PostgreSQL, the select list also runs for a row that turns out to be locked.
+    assert_eq!(second.one(next).await, "2");
+    first.run("COMMIT").await;
+    assert_eq!(second.rows("SELECT * FROM tried ORDER BY id").await, ["1", "1", "2"]);
 }

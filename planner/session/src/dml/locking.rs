@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, RecordBatch, UInt64Array};
-use arrow::compute::{take_arrays, take_record_batch};
+use arrow::compute::{concat_batches, take_arrays, take_record_batch};
 use arrow::datatypes::Int64Type;
 use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_binder::statement::BoundLock;
 use meridian_planner_binder::tree::{CorrelatedLock, RowWait};
+use meridian_planner_logical::plan::with_limit;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{
     INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, LOCK_NOT_AVAILABLE,
@@ -27,7 +28,7 @@ use super::write_context::WriteContext;
 use crate::query::PlannedQuery;
 use crate::query::cursors::LockedRows;
 use crate::statement_snapshot::StatementSnapshot;
-use crate::stream::{collect, ready_within};
+use crate::stream::{collect, ready, ready_within};
 
 /// The rows of a query, each followed by the rows of the tables to lock.
 struct Candidates {
@@ -37,6 +38,15 @@ struct Candidates {
     tables: Vec<Arc<Table>>,
     skips_unmatched: bool,
     snapshot: StatementSnapshot,
+}
+
+/// Makes a query lock only its first rows, which are all that SELECT INTO and a scalar function read.
+pub(super) fn limit_locks(lock: &mut BoundLock, count: usize) {
+    if lock.wait == RowWait::Skip {
+        lock.rows_max = count;
+    } else if let Some(limited) = with_limit(&lock.rows.query, count) {
+        lock.rows.query = limited.into();
+    }
 }
 
 impl WriteExecutor<'_> {
@@ -49,13 +59,20 @@ impl WriteExecutor<'_> {
         let cancel = context.cancel;
         let width = query.width;
         let PlannedQuery { mut columns, plan, .. } = self.plan_output(&query.rows, context).await?;
-        let window = self.window(query, context).await?;
-        let (schema, plan) = (plan.schema(), self.session.watched.note(plan)?);
-        let rows = self.session.run_plan(plan, None, cancel).await?;
-        let (rows, memory) = collect(rows, &schema, &self.session.gateway).await?;
-        let candidates =
-            Candidates { rows, width, tables: query.locked.clone(), skips_unmatched: query.skips_unmatched, snapshot };
-        let kept = self.lock_candidates(&candidates, query.is_shared, query.wait, window, context).await?;
+        let (offset, limit) = self.window(query, context).await?;
+        let (window, schema) = ((offset, limit.min(query.rows_max)), plan.schema());
+        let (rows, tables) = (RecordBatch::new_empty(Arc::clone(&schema)), query.locked.clone());
+        let mut candidates = Candidates { rows, width, tables, skips_unmatched: query.skips_unmatched, snapshot };
+        let (kept, memory);
+        if query.wait == RowWait::Skip && window.1 < usize::MAX && query.rows.split_late_values().is_some() {
+            let rows = Box::pin(self.lock_singly(query, &mut candidates, window, context)).await?;
+            (kept, memory) = collect(ready(concat_batches(&schema, &rows)?), &schema, &self.session.gateway).await?;
+        } else {
+            let plan = self.session.watched.note(plan)?;
+            let rows = self.session.run_plan(plan, None, cancel).await?;
+            (candidates.rows, memory) = collect(rows, &schema, &self.session.gateway).await?;
+            kept = self.lock_candidates(&candidates, query.is_shared, query.wait, window, context).await?;
+        }
         if self.session.cursor_locks.are_wanted && !query.skips_unmatched {
             let held = memory.new_empty();
             held.try_grow(memory.size())?;
@@ -65,6 +82,24 @@ impl WriteExecutor<'_> {
         let rows = kept.project(&(0..width).collect::<Vec<_>>())?;
         columns.truncate(width);
         Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready_within(rows, memory), tag: "SELECT" })
+    }
+
+    /// SKIP LOCKED with side effects in the select list, which must end with the last row that the limit keeps.
+    async fn lock_singly(
+        &mut self,
+        query: &BoundLock,
+        candidates: &mut Candidates,
+        (offset, limit): (usize, usize),
+        context: &WriteContext<'_>,
+    ) -> Result<Vec<RecordBatch>, SqlError> {
+        let (mut feed, mut kept) = (self.start_feed(&query.rows, None, context).await?, Vec::new());
+        while !feed.is_done() && limit > 0 && kept.len() < offset.saturating_add(limit) {
+            let Some(row) = self.next_row(&mut feed, context).await? else { continue };
+            candidates.rows = row;
+            let locked = self.lock_candidates(candidates, query.is_shared, query.wait, (0, 1), context).await?;
+            kept.extend((locked.num_rows() > 0).then_some(locked));
+        }
+        Ok(kept.split_off(offset.min(kept.len())))
     }
 
     /// Locks one row of a correlated subquery, at the pinned snapshot. Returns false if the row is skipped.

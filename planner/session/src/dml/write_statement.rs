@@ -8,9 +8,7 @@ use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement, TableUse};
-use meridian_planner_binder::tree::RowWait;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::with_limit_on_calls;
 use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::statement::{Query, Statement};
@@ -25,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cached_binding::WriteBinding;
 use super::executor::WriteExecutor;
+use super::locking::limit_locks;
 use super::routine_host::RoutineHost;
 use super::write_context::{CacheLookup, LockedWrite, WriteContext};
 use crate::session::Session;
@@ -81,11 +80,8 @@ impl WriteExecutor<'_> {
         let mut locked = self.lock_bound(&bind, cancel).await?;
         let early_lookup = self.find_query(&mut locked, syntax, parameters, cancel).await?;
         let LockedWrite { mut bound, generic, snapshot, catalog, environment } = locked;
-        if let (BoundOperation::Lock(lock), Some(count)) = (&mut bound.main, self.session.evaluation.get().rows_max)
-            && lock.wait != RowWait::Skip
-            && let Some(limited) = with_limit_on_calls(&lock.rows.query, count)
-        {
-            lock.rows.query = limited.into();
+        if let (BoundOperation::Lock(lock), Some(count)) = (&mut bound.main, self.session.evaluation.get().rows_max) {
+            limit_locks(lock, count);
         }
         let mut context = WriteContext::new(&catalog, parameters, cancel);
         context.environment = environment.into();

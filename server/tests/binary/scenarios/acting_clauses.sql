@@ -99,3 +99,9 @@ DO $$ DECLARE v text; BEGIN SELECT logged('locked ' || id) INTO v FROM t ORDER B
 CREATE FUNCTION first_logged() RETURNS text LANGUAGE sql AS $$ SELECT logged('scalar ' || id) FROM t ORDER BY id $$;
 SELECT first_logged();
 SELECT seen();
+SELECT logged('skip ' || id), g FROM t ORDER BY id LIMIT 2 OFFSET 1 FOR UPDATE SKIP LOCKED;
+SELECT logged('none ' || id) FROM t ORDER BY id LIMIT 0 FOR UPDATE SKIP LOCKED;
+UPDATE t SET g = 9 WHERE id IN (SELECT logged(id::text)::int FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING id;
+SELECT seen();
+TRUNCATE counted;
+WITH c AS MATERIALIZED (SELECT id, counted_rows() FROM t) INSERT INTO counted TABLE c RETURNING earlier;
