@@ -153,7 +153,7 @@ const FEATURES: [MissingFeature; 6] = [
             phraseto_tsquery plainto_tsquery querytree setweight to_tsquery to_tsvector ts_debug ts_delete ts_filter \
             ts_headline ts_lexize ts_parse ts_rank ts_rank_cd ts_rewrite ts_stat ts_token_type tsvector_to_array \
             websearch_to_tsquery",
-        types: "tsquery tsvector",
+        types: "regconfig regdictionary tsquery tsvector",
         instead: INSTEAD_OF_TEXT_SEARCH,
     },
 ];

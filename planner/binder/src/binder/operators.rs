@@ -3,6 +3,7 @@
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::INSTEAD_OF_TEXT_SEARCH;
+use meridian_planner_syntax::name::Name;
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
@@ -11,7 +12,7 @@ use super::errors::{before, no_operator, syntax};
 use crate::Result;
 use crate::overloads::{Arguments, Candidate, Casts, Choice, Instance, choose};
 use crate::registry::{self, Comparison, Volatility};
-use crate::tree::{Call, Expr, Node};
+use crate::tree::{Call, ColumnRef, Expr, Node, Source};
 use crate::types::{Field, Type};
 
 /// The operator of text search, which we have only for JSON paths.
@@ -50,9 +51,10 @@ impl Binder<'_> {
                 self.operator(symbol, operands)
             }
             Some(comparison) if are_rows(&left, &right) => self.compare_rows(comparison, left, right),
-            _ if compares_relation_name(symbol, &left.of, &right.of) => {
-                let operands = self.comparable(symbol, left, right)?;
-                self.operator(symbol, operands.into())
+            _ if self.names_relation(symbol, &left, &right.of) || self.names_relation(symbol, &right, &left.of) => {
+                let regclass = Type::Catalog(CatalogType::Regclass);
+                let operands = vec![self.implicit(left, &regclass)?, self.implicit(right, &regclass)?];
+                self.operator(symbol, operands)
             }
             _ => self.operator(symbol, vec![left, right]),
         }
@@ -98,6 +100,21 @@ impl Binder<'_> {
     pub(super) fn comparable(&mut self, symbol: &str, left: Expr, right: Expr) -> Result<[Expr; 2]> {
         let of = compared_as(symbol, &left, &right)?;
         Ok([self.implicit(left, &of)?, self.implicit(right, &of)?])
+    }
+
+    /// Whether a text is tested for equality with the OID of a relation. CREATE TABLE AS stores a regclass as its name
+    /// in a text column, and programs such as pgloader go on to compare that column with `pg_class.oid`.
+    pub(super) fn names_relation(&self, symbol: &str, oid: &Expr, other: &Type) -> bool {
+        let is_of_pg_class = |column: &ColumnRef| {
+            let level = self.levels.iter().rev().nth(column.up);
+            let source = level.and_then(|level| level.query.relations.get(column.relation)).map(|of| &of.source);
+            let is_pg_class = |name: &Name| name.schema.as_deref() == Some("pg_catalog") && name.name == "pg_class";
+            column.position == 0 && matches!(source, Some(Source::Table { table, .. }) if is_pg_class(&table.name))
+        };
+        *other == Type::Text
+            && Comparison::parse(symbol).is_some_and(|comparison| !comparison.orders())
+            && (oid.of == Type::Catalog(CatalogType::Regclass)
+                || matches!(&oid.node, Node::Column(column) if is_of_pg_class(column)))
     }
 
     /// `(a, b) < (c, d)` compares field by field. A NULL makes it unknown unless an earlier field decides.
@@ -203,21 +220,10 @@ pub(super) fn is_long(operand: &Expr) -> bool {
 
 /// The type to which a comparison converts both operands.
 pub(super) fn compared_as(symbol: &str, left: &Expr, right: &Expr) -> Result<Type> {
-    if compares_relation_name(symbol, &left.of, &right.of) {
-        return Ok(Type::Catalog(CatalogType::Regclass));
-    }
     let typed = |of: &Expr| Expr { place: of.place, ..Expr::new(Node::Literal(None), of.of.clone()) };
     let (_, instance) =
         resolve(symbol, &Arguments { values: vec![typed(left), typed(right)], ..Arguments::default() })?;
     Ok(crate::casts::common_type(&instance.arguments).unwrap_or(Type::Text))
-}
-
-/// Whether a text is tested for equality with an OID. CREATE TABLE AS stores a regclass as its name in a text column,
-/// and programs such as pgloader go on to compare that column with `pg_class.oid`.
-fn compares_relation_name(symbol: &str, left: &Type, right: &Type) -> bool {
-    let is_relation = |of: &Type| matches!(of, Type::Catalog(CatalogType::Oid | CatalogType::Regclass));
-    Comparison::parse(symbol).is_some_and(|comparison| !comparison.orders())
-        && matches!((left, right), (Type::Text, other) | (other, Type::Text) if is_relation(other))
 }
 
 fn resolve(symbol: &str, arguments: &Arguments) -> Result<(Candidate<'static>, Instance)> {

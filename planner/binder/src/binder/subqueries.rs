@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::{Place, SqlError};
 use sqlparser::ast;
 
@@ -131,7 +132,10 @@ impl Binder<'_> {
             return Err(syntax(format!("subquery has too {amount} columns")).at(start_of(written)));
         }
         // PostgreSQL takes a literal in the subquery for a text. Released versions let it adapt.
-        let types = values.iter().zip(&query.targets).map(|(value, column)| compared_as(symbol, value, column));
+        let types = values.iter().zip(&query.targets).map(|(value, column)| {
+            let is_name = self.names_relation(symbol, value, &column.of);
+            if is_name { Ok(Type::Catalog(CatalogType::Regclass)) } else { compared_as(symbol, value, column) }
+        });
         let types = types.collect::<Result<Vec<_>>>()?;
         self.settle(&mut query, &|position| types.get(position).cloned())?;
         let values =

@@ -87,3 +87,5 @@ SELECT relname FROM pg_class WHERE oid IN (SELECT oid FROM loaded_tables);
 --> Loaded
 SELECT relname FROM pg_class c JOIN loaded_tables t ON t.oid = c.oid;
 --> Loaded
+SELECT nspname FROM pg_namespace n JOIN loaded_tables t ON t.oid = n.oid;
+--> error 42883
