@@ -22,7 +22,7 @@ import environment
 from servers import Meridian
 
 Figures = Iterator[tuple[str, float]]
-RUNS = 3
+RUNS = 8
 BLOCK_BYTES = 1 << 20
 CODECS = ["snappy", "zstd", "gzip", "lz4"]
 READINGS = """SELECT timestamptz '2024-01-01' + to_seconds(i // 1000 * 60) AS time, 'device_' || i % 1000 AS device,
@@ -114,13 +114,20 @@ def costs(node: Meridian, row_count: int) -> Figures:
         before = sum(node.cpu_seconds())
         return seconds(work), sum(node.cpu_seconds()) - before
 
-    load = [str(node.binary), "load", str(csv), f"--to={node.url()}"]
-    ratios: dict[str, list[float]] = {}
-    for _ in range(RUNS):
+    def load_csv() -> tuple[float, float]:
         node.execute("DROP TABLE IF EXISTS t")
-        load_s, _ = timed(partial(subprocess.run, load, check=True, capture_output=True))
+        command = [str(node.binary), "load", str(csv), f"--to={node.url()}"]
+        return timed(partial(subprocess.run, command, check=True, capture_output=True))
+
+    def copy_csv() -> tuple[float, float]:
         create(node)
-        csv_s, csv_cpu_s = timed(partial(copy_in, node, csv, "FORMAT csv, HEADER"))
+        return timed(partial(copy_in, node, csv, "FORMAT csv, HEADER"))
+
+    ratios: dict[str, list[float]] = {}
+    for run in range(RUNS):
+        # The two take turns at going first, since that one finds the memory of the last run released.
+        times = {work: work() for work in ([load_csv, copy_csv] if run % 2 else [copy_csv, load_csv])}
+        (load_s, _), (csv_s, csv_cpu_s) = times[load_csv], times[copy_csv]
         create(node)
         _, parquet_cpu_s = timed(partial(copy_in, node, parquet, "FORMAT parquet"))
         export_s, _ = timed(partial(copy_out, node, exported))

@@ -5,7 +5,9 @@
 mod arguments;
 mod violations;
 mod target;
+mod early_copy;
 
+use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +23,7 @@ use crate::import::connection::{Server, Tried, literal};
 use crate::import::progress;
 use crate::output::print_line;
 pub use arguments::LoadArgs;
+use early_copy::EarlyCopy;
 use target::{TargetTable, describe};
 
 pub const EXAMPLES: &str = "\
@@ -80,15 +83,56 @@ async fn load_table(
     for input in &loaded {
         comment(&format!("{}: skipped, since {table} has a file with the same contents (--again)", input.name))?;
     }
-    let plan = plan(table, due, loaded, target.columns.clone(), options).await?;
+    let early = target.columns.is_none().then(|| EarlyCopy::guess(table, &due, options)).flatten();
+    let planning = plan(table, due, loaded, target.columns.clone(), options);
+    let plan = match early {
+        None => planning.await?,
+        Some(early) => match plan_beside(&early, &target, table, planning, options)? {
+            (plan, Some(row_count)) => {
+                let input = &plan.copies[0].file.input;
+                target.commit(input).await?;
+                return report(input, row_count, table);
+            }
+            (plan, None) => target.roll_back().await.map(|()| plan)?,
+        },
+    };
     let mut create = target.columns.is_none().then(|| plan.create_table(table));
     for copy in &plan.copies {
         let (input, create) = (&copy.file.input, create.take().unwrap_or_default());
         let row_count = with_progress("loading", gauge(input), target.load(&create, copy, options)).await?;
         target.loaded_hashes.insert(input.hash.clone());
-        comment(&format!("{}: {row_count} rows loaded into {table}", input.name))?;
+        report(input, row_count, table)?;
     }
     Ok(())
+}
+
+/// Plans a load while its file is sent. Also returns the number of rows, if their transaction may be committed.
+fn plan_beside(
+    early: &EarlyCopy,
+    target: &TargetTable<'_>,
+    table: &str,
+    planning: impl Future<Output = Result<TablePlan, Failure>>,
+    options: &LoadOptions,
+) -> Result<(TablePlan, Option<u64>), Failure> {
+    let runtime = tokio::runtime::Handle::current();
+    // Each of the two blocks its thread.
+    tokio::task::block_in_place(|| {
+        std::thread::scope(|scope| {
+            let sending = scope.spawn(|| runtime.block_on(early.send(target, options)));
+            let plan = runtime.block_on(planning);
+            let is_right = early.confirm(plan.as_ref().ok(), table, options);
+            let join = || sending.join().unwrap_or_else(|panic| resume_unwind(panic));
+            let row_count = match is_right {
+                true => runtime.block_on(with_progress("loading", gauge(&early.copy.file.input), async { join() })),
+                false => join().and(None),
+            };
+            plan.map(|plan| (plan, row_count))
+        })
+    })
+}
+
+fn report(input: &InputFile, row_count: u64, table: &str) -> Result<(), Failure> {
+    comment(&format!("{}: {row_count} rows loaded into {table}", input.name))
 }
 
 /// Reads the files, and prints what was chosen.

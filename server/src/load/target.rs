@@ -1,11 +1,12 @@
 //! The table of a load. Each file is one transaction, which also notes the file's hash.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::SinkExt;
 use meridian_planner::SqlError;
-use meridian_planner_files::load::{FileCopy, LoadOptions, TARGET_COLUMNS, TargetColumn};
+use meridian_planner_files::load::{FileCopy, InputFile, LoadOptions, TARGET_COLUMNS, TargetColumn};
 use tokio::runtime::Handle;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -46,7 +47,17 @@ impl<'a> TargetTable<'a> {
 
     /// Runs `create` and the COPY in one transaction. Returns the number of rows.
     pub(super) async fn load(&self, create: &str, copy: &FileCopy, options: &LoadOptions) -> Result<u64, Failure> {
-        let (input, table) = (&copy.file.input, literal(self.name));
+        self.begin(create, &copy.file.input).await?;
+        let row_count = match self.send(copy, options, &AtomicBool::new(false)).await? {
+            Ok(row_count) => row_count,
+            Err(error) => return Err(Failure::failed(self.explain(&error, copy, options).await)),
+        };
+        self.commit(&copy.file.input).await.map(|()| row_count)
+    }
+
+    /// Begins the transaction of a file.
+    pub(super) async fn begin(&self, create: &str, input: &InputFile) -> Result<(), Failure> {
+        let table = literal(self.name);
         // An error of the COMMIT could not be traced to its row.
         self.client
             .batch_execute(&format!("BEGIN; SET CONSTRAINTS ALL IMMEDIATE; {create}"))
@@ -59,12 +70,15 @@ impl<'a> TargetTable<'a> {
                 format!("INSERT INTO {ledger} VALUES ({table}::regclass::oid::bigint, '{hash}', {file}, now())");
             self.client.batch_execute(&insert).await.tried(&format!("note {} as loaded", input.name))?;
         }
-        let row_count = match self.send(copy, options).await? {
-            Ok(row_count) => row_count,
-            Err(error) => return Err(Failure::failed(self.explain(&error, copy, options).await)),
-        };
-        self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {}", input.name))?;
-        Ok(row_count)
+        Ok(())
+    }
+
+    pub(super) async fn commit(&self, input: &InputFile) -> Result<(), Failure> {
+        self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {}", input.name))
+    }
+
+    pub(super) async fn roll_back(&self) -> Result<(), Failure> {
+        self.client.batch_execute("ROLLBACK").await.tried("roll back")
     }
 
     /// The message for a COPY that the server has rejected, with the place in the file where one can be found.
@@ -91,10 +105,11 @@ impl<'a> TargetTable<'a> {
     }
 
     /// The outer error is the file's, and the inner one the server's.
-    async fn send(
+    pub(super) async fn send(
         &self,
         copy: &FileCopy,
         options: &LoadOptions,
+        is_abandoned: &AtomicBool,
     ) -> Result<Result<u64, tokio_postgres::Error>, Failure> {
         let sink = self.client.copy_in::<_, Bytes>(&copy.statement(self.name, options)).await;
         let mut sink = Box::pin(sink.tried(&format!("load {}", copy.file.input.name))?);
@@ -102,7 +117,7 @@ impl<'a> TargetTable<'a> {
         let written = tokio::task::block_in_place(|| {
             copy.write(options, |block| {
                 sent = Handle::current().block_on(sink.send(block));
-                sent.is_ok()
+                sent.is_ok() && !is_abandoned.load(Ordering::Relaxed)
             })
         });
         written.map_err(|error| Failure::failed(describe(error)))?;

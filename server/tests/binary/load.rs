@@ -265,6 +265,28 @@ async fn a_row_that_violates_a_constraint_is_reported_with_its_line() {
 }
 
 #[tokio::test]
+async fn the_last_row_of_a_large_file_decides_like_the_first() {
+    let site = LoadSite::start().await;
+    let rows: String = (1..=2200).map(|id| format!("{id},{id},{}\n", "x".repeat(2000))).collect();
+    // COPY would take each of these rows into the table that the earlier ones suggest, or reject it.
+    for (table, last, expected) in [
+        ("same", "0,7,y", "2201|7|y"),
+        ("code", "0,007,y", "2201|007|y"),
+        ("fraction", "0,0.5,y", "2201|0.5|y"),
+        ("spaces", "0,7, y ", "2201|7|y"),
+    ] {
+        site.write(&format!("{table}.csv"), format!("id,n,note\n{rows}{last}\n"));
+        site.load(&format!("{table}.csv"));
+        let query = format!("SELECT (SELECT count(*) FROM {table}), n, note FROM {table} WHERE id = 0");
+        assert_eq!(site.sql.one(&query).await, expected);
+        assert!(site.load(&format!("{table}.csv")).stdout.contains("skipped"));
+    }
+    site.write("bad.csv", format!("id,n,note\n{rows}0,7\n"));
+    site.assert_fails("bad.csv", "line 2202");
+    assert_eq!(site.sql.one("SELECT to_regclass('bad') IS NULL").await, "t");
+}
+
+#[tokio::test]
 async fn parquet_keeps_its_types_and_may_have_numbers_for_times() {
     let site = LoadSite::start().await;
     let values = r#"2::int2 AS n, 'null'::jsonb AS doc, 'NA' AS "Wind Speed", '\x5c'::bytea AS raw"#;

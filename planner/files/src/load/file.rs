@@ -1,6 +1,7 @@
 //! A file whose values were all seen: its layout, and the names and profiles of its columns.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
@@ -19,6 +20,7 @@ use crate::parquet::{MemoryBudget, ParquetFile};
 
 /// Names that no table may use. A file's `xmin` becomes `xmin_2`.
 const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"];
+const SAMPLE_BATCHES: usize = 16;
 
 pub struct LoadFile {
     pub input: InputFile,
@@ -48,6 +50,22 @@ pub(super) struct FileColumn {
 
 impl LoadFile {
     pub fn read(input: InputFile, options: &LoadOptions, budget: MemoryBudget) -> Result<Self, SqlError> {
+        Self::read_batches(input, options, budget, usize::MAX)
+    }
+
+    /// Like [`Self::read`], as if a text file ended after its first megabyte or so. `None` for Parquet and any error.
+    #[must_use]
+    pub fn read_sample(input: InputFile, options: &LoadOptions) -> Option<Self> {
+        let is_text = input.parquet().ok()?.is_none();
+        is_text.then(|| Self::read_batches(input, options, Arc::new(|_| Ok(())), SAMPLE_BATCHES).ok())?
+    }
+
+    fn read_batches(
+        input: InputFile,
+        options: &LoadOptions,
+        budget: MemoryBudget,
+        batches_max: usize,
+    ) -> Result<Self, SqlError> {
         let mut file = Self {
             input,
             row_count: 0,
@@ -59,7 +77,7 @@ impl LoadFile {
         };
         match file.open_parquet()? {
             Some(parquet) => file.read_parquet(parquet, options)?,
-            None => file.read_text(options).map_err(|error| file.input.unreadable(&error))?,
+            None => file.read_text(options, batches_max).map_err(|error| file.input.unreadable(&error))?,
         }
         if file.columns.is_empty() {
             return Err(bad_file(format!("{} has no columns", file.input.name)));
@@ -105,14 +123,15 @@ impl LoadFile {
         bad_file(format!("{}, column {column}: {reason}", self.place(line)))
     }
 
-    fn read_text(&mut self, options: &LoadOptions) -> std::io::Result<()> {
+    fn read_text(&mut self, options: &LoadOptions, mut batches_left: usize) -> std::io::Result<()> {
         let layout = TextLayout::detect(&self.input, options)?;
         let (summary, mut profiles) = profile_rows(options, |profile| {
             layout.for_batches(&self.input, options, |batch| {
                 self.row_count += batch.rows.len() as u64;
                 self.totals_line = batch.rows.last().filter(|row| is_totals(&batch, row)).map(|row| row.line);
                 profile(batch);
-                true
+                batches_left -= 1;
+                batches_left > 0
             })
         });
         let TextSummary { names: labels, is_standard_csv } = summary?;

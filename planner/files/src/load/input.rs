@@ -17,6 +17,7 @@ pub(super) const BLOCK_BYTES: usize = 256 << 10;
 
 pub(super) type TextReader = BufReader<Box<dyn Read + Send>>;
 
+#[derive(Clone)]
 pub struct InputFile {
     pub name: String,
     path: std::path::PathBuf,

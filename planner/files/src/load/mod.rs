@@ -1,7 +1,7 @@
 //! Infers a table from files as people save them, and turns them into COPY data. All calls block.
 //!
 //! A file is read three times: `input` hashes it and finds its encoding, `profile` sees every value, and `rows`
-//! converts them. Whatever has two readings ends the load with the flag that decides it. Other choices become notes.
+//! sends them. Whatever has two readings ends the load with the flag that decides it. Other choices become notes.
 //!
 //! Modules in order; each uses only those above it.
 

@@ -62,7 +62,8 @@ impl FileCopy {
     }
 
     /// The file's delimiter, if COPY reads its rows as they are.
-    pub(super) fn csv_delimiter(&self, options: &LoadOptions) -> Option<u8> {
+    #[must_use]
+    pub fn csv_delimiter(&self, options: &LoadOptions) -> Option<u8> {
         let mut pairs = self.file.columns.iter().zip(&self.conversions);
         let is_unchanged = self.file.standard_width == Some(self.conversions.len())
             && self.columns_with_gaps(options).is_some()
