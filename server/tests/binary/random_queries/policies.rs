@@ -51,7 +51,7 @@ pub fn trial(generate: Generate, mut choices: Choices) -> (Trial, Vec<u32>) {
     let become_tenant =
         format!("SET LOCAL ROLE tenant{}; SET LOCAL app.tenant = {}", choices.pick(ROLE_COUNT), choices.pick(4));
     let (mut trial, made) = generate(choices);
-    if trial.undo.replace("ROLLBACK".to_owned()).is_none() {
+    if trial.undo.replace("ROLLBACK".to_owned()).is_none_or(|undo| undo != "ROLLBACK") {
         trial.statements.insert(0, "BEGIN".to_owned());
     }
     trial.statements.insert(1, become_tenant);
