@@ -2,6 +2,7 @@
 //! reads its settings before the statement runs, so on a pooled connection the rows would be the previous tenant's.
 
 use std::collections::HashSet;
+use std::iter::repeat;
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
@@ -41,19 +42,21 @@ fn check(names: &[SettingName], policies: impl FnOnce() -> Vec<Expr>) -> Result<
         .with_hint("Call set_config() in an earlier statement of the transaction."))
 }
 
-/// The settings that a query changes apart from the rows of tables.
+/// The settings that a query changes other than for the rows of a protected table.
 fn early_settings(statement: &Query) -> Vec<SettingName> {
     let mut names = Vec::new();
     if statement.volatility != Volatility::Effects {
         return names;
     }
     visit_with_views(statement, &mut |query| {
-        let targets = query.targets.iter().filter(|_| query.relations.is_empty());
+        let targets = query.targets.iter().map(|target| (target, true));
         let in_from = query.relations.iter().flat_map(|relation| relation.source.expressions());
-        for part in targets.chain(in_from).flat_map(Expr::own_parts) {
+        let clauses = targets.chain(in_from.chain(&query.condition).map(|clause| (clause, false)));
+        for (part, is_target) in clauses.flat_map(|(clause, is_target)| clause.own_parts().zip(repeat(is_target))) {
             // A value from a protected table is meant to be read before the change.
             if let Node::Call(call) = &part.node
                 && StateAccess::of_call(call) == Some(StateAccess::SetSetting)
+                && !(is_target && may_have_protected_rows(query))
                 && policies_of(subqueries_of(part).collect()).is_empty()
             {
                 names.push(setting_of(call));
@@ -61,6 +64,12 @@ fn early_settings(statement: &Query) -> Vec<SettingName> {
         }
     });
     names
+}
+
+fn may_have_protected_rows(query: &Query) -> bool {
+    let from = Query { relations: query.relations.clone(), ..Query::default() };
+    query.relations.iter().any(|relation| matches!(relation.source, Source::Cte { .. }))
+        || !policies_of(vec![&from]).is_empty()
 }
 
 /// The policies of all tables that the queries read, also through views and other policies.
@@ -99,6 +108,7 @@ fn may_read(policy: &Expr, name: &SettingName) -> bool {
     };
     policy.any(&mut |part, _| match &part.node {
         Node::Call(call) if matches!(call.function.implementation, Implementation::Routine(_)) => true,
+        Node::Subquery(_, query) => query.relations.iter().any(|of| matches!(of.source, Source::View { .. })),
         Node::Call(call) if StateAccess::of_call(call) == Some(StateAccess::ReadSetting) => {
             setting_of(call).is_none_or(|read| read == name)
         }

@@ -197,6 +197,8 @@ async fn a_statement_that_chooses_its_tenant_gets_no_rows_of_the_previous_one() 
         format!("SELECT {choice}, (SELECT max(v) FROM m)"),
         format!("WITH c AS MATERIALIZED (SELECT {choice}) SELECT v FROM c, m"),
         format!("SELECT v FROM {choice}, m"),
+        format!("WITH c AS (SELECT {choice} FROM (VALUES (1)) one) DELETE FROM m USING c"),
+        format!("DELETE FROM m WHERE {choice} = '2'"),
         format!("WITH c AS (SELECT {choice}) DELETE FROM m USING c"),
         format!("WITH c AS (SELECT {choice}) UPDATE m SET v = 0 FROM c"),
         format!("WITH c AS (SELECT {choice}) INSERT INTO m SELECT 9, 1, 1 FROM c"),
@@ -206,5 +208,6 @@ async fn a_statement_that_chooses_its_tenant_gets_no_rows_of_the_previous_one() 
     }
     assert_eq!(app.one("SELECT set_config('app.other', '2', true), (SELECT max(v) FROM m)").await, "2|1");
     assert_eq!(app.one("SELECT set_config('app.tenant', (SELECT max(v) + 1 FROM m)::text, false)").await, "2");
-    assert_eq!(app.one("SELECT max(v) FROM m").await, "2");
+    assert_eq!(app.one("SELECT set_config('app.tenant', (max(v) + 1)::text, false) FROM m").await, "3");
+    assert_eq!(app.one("SELECT max(v) FROM m").await, "3");
 }
