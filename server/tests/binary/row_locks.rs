@@ -73,7 +73,7 @@ async fn a_correlated_subquery_skips_or_awaits_a_locked_row() {
 }
 
 #[tokio::test]
-async fn a_worker_of_a_queue_processes_only_the_rows_up_to_its_own() {
+async fn skip_locked_makes_no_calls_beyond_its_limit() {
     let node = Node::start();
     let (first, second) = (node.connect().await, node.connect().await);
     first
