@@ -85,7 +85,7 @@ async fn skip_locked_makes_no_calls_beyond_its_limit() {
         .await;
     let next = "SELECT try(id) FROM queue ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
     assert_eq!(first.one(&format!("BEGIN; {next}")).await, "1");
-    // As in PostgreSQL, the select list also runs for a row that turns out to be locked.
+    // As in PostgreSQL, `try` also runs for row 1, which the first session has locked.
     assert_eq!(second.one(next).await, "2");
     first.run("COMMIT").await;
     assert_eq!(second.rows("SELECT * FROM tried ORDER BY id").await, ["1", "1", "2"]);

@@ -34,7 +34,7 @@ pub(super) struct TextLayout {
     names: Vec<String>,
 }
 
-/// What only a pass over all rows can tell.
+/// The column names and the CSV conformance of a text file, known after all its rows are read.
 pub(super) struct TextSummary {
     pub names: Vec<String>,
     /// Whether COPY's CSV format gives the same cells for [`TextLayout::rows_text`].

@@ -56,7 +56,7 @@ pub(super) fn malformed(line: u64, reason: &str) -> io::Error {
     io::Error::other(format!("line {line}: {reason}"))
 }
 
-/// What the rows of a delimited file have shown of its syntax.
+/// The line ends and irregularities of a delimited file, which decide whether COPY can read it as CSV.
 #[derive(Clone, Copy, Default)]
 pub(super) struct CsvSyntax {
     /// Whether COPY would read some row in another way, as it would a blank one or one with spaces around a value.
