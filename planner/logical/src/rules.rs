@@ -21,6 +21,7 @@ pub(crate) mod null_keys;
 mod late_projections;
 mod twin_timestamps;
 mod empty_batches;
+mod local_groups;
 pub(crate) mod optimizer;
 pub(crate) mod lateral_sets;
 pub(crate) mod subqueries;

@@ -30,6 +30,7 @@ use super::dependencies::guard_of;
 use super::empty_batches::SkipEmptyBatches;
 use super::group_conditions::FilterPushDown;
 use super::late_projections::{computes_earlier, has_indivisible_join, hides_join_order};
+use super::local_groups::LocalGroups;
 use super::long_chains::SimplifyBalanced;
 use super::long_lists::ShowLists;
 use super::null_keys::StrictKeys;
@@ -71,6 +72,7 @@ pub(crate) fn physical_rules(joins: PhysicalRule) -> Vec<PhysicalRule> {
     let selection = JoinSelection::new();
     let place = rules.iter().position(|rule| rule.name() == selection.name()).unwrap_or(0);
     rules[place] = joins;
+    rules.push(Arc::new(LocalGroups));
     rules.push(Arc::new(SkipEmptyBatches));
     rules.push(Arc::new(UnbufferedFilters));
     rules.push(Arc::new(ShowLists));

@@ -221,3 +221,13 @@ fn leaves_can_be_turned_off() {
     assert_eq!(fragment(&bench, "SELECT DISTINCT host FROM metrics").last().unwrap(), "ChunkScan");
     assert_eq!(fragment(&bench, "SELECT count(*) FROM metrics")[0], "AggregateExec");
 }
+
+#[test]
+fn conditions_of_where_come_before_a_lateral_join() {
+    let bench = Bench::new();
+    let sql = "SELECT count(*) FROM metrics a, metrics b, \
+               LATERAL (SELECT v FROM metrics c WHERE c.host <> a.host ORDER BY v LIMIT 2) l \
+               WHERE a.host = b.host AND a.time = b.time AND a.host = 'host_1'";
+    assert!(!tree(&bench, sql).contains("CrossJoinExec"), "{}", tree(&bench, sql));
+    assert_eq!(bench.texts(sql), ["144"]);
+}

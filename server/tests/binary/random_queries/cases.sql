@@ -111,3 +111,5 @@ SELECT a.* IS NULL, a.*::text, pg_catalog.date '2020-01-01' FROM a;
 SELECT stddev((900000000 + i)::numeric(18, 9)), variance((900000000 + i)::numeric(18, 9)) FROM generate_series(1, 1000) i;
 SELECT var_pop((9e37 + i)::numeric(38, 0)), stddev_pop((9e27 - i)::numeric(28, 0)) FROM generate_series(1, 1000) i;
 SELECT DISTINCT variance((9e17 + i)::numeric(18, 0)) OVER () FROM generate_series(1, 1000) i;
+WITH w AS MATERIALIZED (SELECT k FROM m WHERE NOT (k = ANY ('{1,2,NULL}')) ORDER BY 1 LIMIT 1) SELECT 1 FROM w WHERE NOT EXISTS (SELECT k FROM w GROUP BY k);
+SELECT k FROM m WHERE k IN (SELECT r.v FROM x r JOIN LATERAL (SELECT max(v) AS k, r.v FROM e) l ON r.k = l.k);

@@ -1,5 +1,5 @@
-//! Moves conditions below partial functions before subqueries become joins. Afterwards the optimizer could no longer
-//! tell that a condition also limits the rows for which a subquery is evaluated.
+//! Moves conditions below partial functions and LATERAL joins before subqueries become joins. Afterwards the optimizer
+//! could no longer tell that a condition also limits the rows for which a subquery is evaluated.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::rules::partial_functions::{has_partial, is_partial, is_partial_node};
 pub(super) fn filter_early(plan: LogicalPlan) -> Result<LogicalPlan> {
     let moved = plan.transform_up_nested(|node| {
         let LogicalPlan::Filter(filter) = &node else { return Ok(Transformed::no(node)) };
-        if !has_partial(&filter.input) && !filter.input.exists(has_many_subqueries)? {
+        if !has_partial(&filter.input) && !is_lateral(&filter.input)? && !filter.input.exists(has_many_subqueries)? {
             return Ok(Transformed::no(node));
         }
         let mut input = LogicalPlan::clone(&filter.input);
@@ -59,7 +59,7 @@ fn sink(term: &Expr, plan: &mut LogicalPlan) -> Result<bool> {
 
 fn needs_filter(term: &Expr, node: &LogicalPlan) -> Result<bool> {
     Ok(match node {
-        LogicalPlan::Join(join) => has_partial(&join.right) && is_lateral(&join.right)?,
+        LogicalPlan::Join(join) => is_lateral(&join.right)?,
         _ if has_many_subqueries(node)? => true,
         LogicalPlan::Projection(_) if term.contains_outer() => is_partial_node(node),
         _ => is_partial_node(node) && node.expressions().iter().any(has_partial_subquery),

@@ -65,9 +65,13 @@ fn aggregates_twice(plan: &LogicalPlan) -> Result<bool> {
     let mut plans = vec![plan.clone()];
     while let Some(plan) = plans.pop() {
         plan.apply(|node| {
+            // A LATERAL side is joined with the distinct values of its outer columns.
             count += usize::from(matches!(
                 node,
-                LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_) | LogicalPlan::Window(_)
+                LogicalPlan::Aggregate(_)
+                    | LogicalPlan::Distinct(_)
+                    | LogicalPlan::Window(_)
+                    | LogicalPlan::Subquery(_)
             ));
             has_single_row |= matches!(node, LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty());
             node.apply_exprs(|expr| {
