@@ -27,25 +27,25 @@ impl OutputQuery {
         self.query
             .targets
             .iter()
-            .chain(self.late_condition())
+            .chain(self.late_condition(false))
             .for_each(|value| add_volatile_routines(value, &mut names));
         names
     }
 
     /// WHERE, if it calls a volatile routine and its rows go straight to the select list. A subquery of that list would
-    /// run for the excluded rows too.
-    fn late_condition(&self) -> Option<&Expr> {
+    /// run for the excluded rows too. For a reader that `stops_early`, any side effect counts, and the sort comes first.
+    fn late_condition(&self, stops_early: bool) -> Option<&Expr> {
         let query = &self.query;
         let condition = query.condition.as_ref()?;
         let mut routines = Vec::new();
         add_volatile_routines(condition, &mut routines);
-        let is_direct = !routines.is_empty()
+        let is_direct = (!routines.is_empty() || stops_early && condition.volatility() == Volatility::Effects)
             && query.groups.is_none()
             && query.aggregates.is_empty()
             && query.windows.is_empty()
             && query.sets.is_empty()
             && query.distinct.is_none()
-            && query.order.is_empty()
+            && (query.order.is_empty() || stops_early)
             && [&query.having, &query.qualify, &query.offset, &query.limit].iter().all(|clause| clause.is_none())
             && !query.targets.iter().any(|value| value.any(&mut |part, _| matches!(part.node, Node::Subquery(..))));
         is_direct.then_some(condition)
@@ -54,17 +54,32 @@ impl OutputQuery {
     /// Takes out the values and conditions with side effects. `None` if each is needed to sort, group or count rows.
     #[must_use]
     pub fn split_late_values(&self) -> Option<LateValues> {
+        self.split(self.late_condition(false))
+    }
+
+    /// Like [`Self::split_late_values`], for a reader that may leave the last rows unread.
+    #[must_use]
+    pub fn split_for_first_rows(&self) -> Option<LateValues> {
+        self.split(self.late_condition(true))
+    }
+
+    /// Like [`Self::split_late_values`], but leaves all of WHERE in the source.
+    pub(crate) fn split_late_targets(&self) -> Option<LateValues> {
+        self.split(None)
+    }
+
+    fn split(&self, late_condition: Option<&Expr>) -> Option<LateValues> {
         let query = &self.query;
         let keys = query.groups.as_ref().map_or(&[][..], |groups| &groups.keys);
-        let terms = self.late_condition().into_iter().flat_map(Expr::terms).cloned();
+        let terms = late_condition.into_iter().flat_map(Expr::terms).cloned();
         let (late_terms, early_terms): (Vec<_>, Vec<_>) =
             terms.partition(|term| term.volatility() == Volatility::Effects);
         let is_late = |position: &usize| {
             // A row that a late condition excludes must raise no error. External columns are those of the old row.
-            !late_terms.is_empty() && self.uses[*position] != ColumnUse::External
-                || query.targets[*position].volatility() == Volatility::Effects
-                    && !keys.contains(&query.targets[*position])
-                    && query.order.iter().all(|order| order.by != *position)
+            let target = &query.targets[*position];
+            (!late_terms.is_empty() && self.uses[*position] != ColumnUse::External
+                || target.volatility() == Volatility::Effects && !keys.contains(target))
+                && query.order.iter().all(|order| order.by != *position)
         };
         let positions: Vec<usize> = (0..self.uses.len()).filter(is_late).collect();
         if positions.is_empty() && late_terms.is_empty() || query.distinct.is_some() {

@@ -96,6 +96,14 @@ impl StateAccess {
         found
     }
 
+    /// Whether a query, without its views, reads a setting.
+    #[must_use]
+    pub fn reads_settings(query: &Query) -> bool {
+        query.any(
+            &mut |part, _| matches!(&part.node, Node::Call(call) if Self::of_call(call) == Some(Self::ReadSetting)),
+        )
+    }
+
     /// Whether a call has an effect that would outlast a rollback, other than that of `nextval`.
     #[must_use]
     pub fn is_irreversible(call: &Call) -> bool {

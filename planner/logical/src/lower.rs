@@ -124,6 +124,8 @@ pub(crate) struct Lowering<'a> {
     /// Whether a call has side effects, or runs a routine.
     has_effects: bool,
     has_row_locks: bool,
+    /// Whether a term of WHERE waits for the sort, and must then end with the limit.
+    has_single_row_terms: bool,
     /// Whether a function waits for other nodes or sessions.
     pub has_awaited_calls: bool,
     /// Whether the statement itself calls `setseed`.
@@ -164,8 +166,10 @@ struct Frame {
     is_in_long_or: bool,
     /// Whether the level has a LIMIT without a sort or an aggregate, and so reads only a part of its input.
     stops_early: bool,
-    /// Whether the level has a LIMIT that must stop the side effects of its select list.
+    /// Whether the level has a LIMIT or an OFFSET, and side effects in its select list.
     limits_effects: bool,
+    /// Whether the level has an OFFSET.
+    skips_rows: bool,
     /// The terms of WHERE that filter the sorted rows, until the limit has enough.
     terms_after_sort: Vec<Expr>,
     /// The last subquery that stands for a row, and its depth. The binder repeats it for each field.
@@ -205,6 +209,7 @@ impl<'a> Lowering<'a> {
             may_overflow: false,
             has_effects: false,
             has_row_locks: false,
+            has_single_row_terms: false,
             has_awaited_calls: false,
             has_seed: false,
             writes_default_format: false,
@@ -222,7 +227,7 @@ impl<'a> Lowering<'a> {
             have_policies: self.has_policies,
             are_awaited: self.has_awaited_calls,
             stream_rows: false,
-            need_single_rows: self.has_row_locks || !self.interleaved.is_empty(),
+            need_single_rows: self.has_row_locks || self.has_single_row_terms || !self.interleaved.is_empty(),
         }
     }
 

@@ -168,7 +168,7 @@ impl RoutineInterpreter<'_> {
         let takes_one_row = !callee.routine.returns_set && callee.result != Declared::Void;
         for (number, sql) in (1..).zip(statements) {
             rows = match takes_one_row && number == statements.len() {
-                true => self.first_rows(frame, sql, 1).await?,
+                true => self.first_rows(frame, sql, 1, false).await?,
                 false => self.run_sql(frame, sql).await?,
             };
         }

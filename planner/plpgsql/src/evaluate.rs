@@ -33,16 +33,19 @@ impl RoutineInterpreter<'_> {
         self.run(runnable).await
     }
 
-    /// Like [`Self::run_sql`], but a query ends after `count` rows.
+    /// Like [`Self::run_sql`], but a query ends after `count` rows. One with a write in WITH does so only for INTO.
     pub(crate) async fn first_rows(
         &mut self,
         frame: &CallFrame,
         sql: &Sql,
         count: usize,
+        is_into: bool,
     ) -> Result<ResultRows, SqlError> {
         let runnable = self.runnable(frame, sql)?;
-        let [statement @ (Statement::Query(_) | Statement::LockingQuery(_))] = &*runnable.statements else {
-            return self.run(runnable).await;
+        let statement = match &*runnable.statements {
+            [statement @ (Statement::Query(_) | Statement::LockingQuery(_))] => statement,
+            [statement @ Statement::Steps(steps)] if is_into && steps.is_select() => statement,
+            _ => return self.run(runnable).await,
         };
         let query = NestedStatement { statement, text: &runnable.text, variables: &runnable.variables };
         let outcome = with_stack(self.executor.execute_first(query, count)).await?;

@@ -386,7 +386,9 @@ impl RoutineInterpreter<'_> {
     ) -> Result<(), SqlError> {
         let is_static = matches!(source, Source::Static(_));
         let rows = match (source, into) {
-            (Source::Static(sql), Some(into)) => self.first_rows(frame, sql, 1 + usize::from(into.is_strict)).await?,
+            (Source::Static(sql), Some(into)) => {
+                self.first_rows(frame, sql, 1 + usize::from(into.is_strict), true).await?
+            }
             _ => self.run_source(frame, source).await?,
         };
         note_count(frame, &rows, is_static && rows.tag.ends_with(|last: char| last.is_ascii_digit()));

@@ -22,6 +22,7 @@ mod row_results;
 pub(crate) mod update_delete;
 pub(crate) mod constraint_checker;
 pub(crate) mod table_writer;
+mod checker_calls;
 mod triggers;
 mod check_option;
 pub(crate) mod insert;

@@ -480,7 +480,8 @@ impl Session {
         let query = parse_query_text(text)?;
         let PlannedQuery { plan, .. } = self.plan_by(&catalog, self.environment(), &query, &[], cancel).await?;
         self.check_unclaimed(&catalog.view)?;
-        self.all_rows(plan, cancel).await
+        let schema = plan.schema();
+        Ok(collect(self.start_plan(plan, None, cancel).await?, &schema, &self.gateway).await?.0)
     }
 }
 

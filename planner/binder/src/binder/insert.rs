@@ -41,7 +41,9 @@ impl Binder<'_> {
                 binder.inserted_values(&table, &insert.columns, values)
             })?,
             InsertSource::Query(query) => {
+                let enclosing = std::mem::replace(&mut self.state().binds_insert_source, true);
                 let query = self.open_query(query, Clause::Select)?;
+                self.state().binds_insert_source = enclosing;
                 let (rows, given) = self.inserted_query(&table, &insert.columns, query)?;
                 (BoundSource::Query(rows), given)
             }

@@ -10,12 +10,22 @@ use meridian_proto::sqlstate::UNDEFINED_TABLE;
 use sqlparser::ast;
 
 use super::Binder;
+use crate::late_values::{LateValues, add_volatile_routines};
 use crate::output::{ColumnUse, OutputQuery, columns_of, insert_targets, is_uncorrelated, reader_of};
 use crate::registry::Volatility;
+use crate::rewrite::rewrite_expr;
 use crate::statement::{BoundLock, BoundOperation, TableAccess};
 use crate::tree::{CorrelatedLock, Expr, From, JoinKind, Node, Query, Relation, RowLock, RowWait, Source};
 use crate::types::Type;
 use crate::{Result, deeper};
+
+/// The values of a locking query that its reader computes.
+struct LateCalls {
+    /// Number of the query's own columns. The inputs of the values follow them.
+    width: usize,
+    values: Vec<(usize, Expr)>,
+    volatility: Volatility,
+}
 
 impl Binder<'_> {
     /// Returns the query that reads the result. Outside of a bound statement, the locks are only noted.
@@ -50,6 +60,10 @@ impl Binder<'_> {
             return Err(not_allowed("a set-returning function or an outer LATERAL join in a correlated subquery"));
         }
         let window = if wait == RowWait::Skip && !is_correlated { take_window(&mut query) } else { None };
+        let mut calls = None;
+        if self.state().binds_insert_source && wait != RowWait::Skip && !is_correlated {
+            calls = take_routine_calls(&mut query);
+        }
         let columns = query.columns();
         let mut relations = std::mem::take(&mut query.relations);
         let mut lock = BoundLock {
@@ -76,7 +90,14 @@ impl Binder<'_> {
             return Ok(self.with_correlated_lock(lock));
         }
         let index = self.add_part(BoundOperation::Lock(Box::new(lock)), true);
-        Ok(reader_of(columns, Source::Part { index, query: None }))
+        let mut reader = reader_of(columns, Source::Part { index, query: None });
+        if let Some(LateCalls { width, values, volatility }) = calls {
+            reader.names.truncate(width);
+            reader.targets.truncate(width);
+            values.into_iter().for_each(|(position, value)| reader.targets[position] = value);
+            reader.volatility = volatility;
+        }
+        Ok(reader)
     }
 
     /// Returns the query of a lock, which takes its row locks itself in each run. The part keeps no rows to lock.
@@ -147,6 +168,28 @@ pub(super) fn take_lateral_locks(query: &mut Query) {
             query.locks.push(RowLock { relation, is_shared: inner.iter().all(|lock| lock.is_shared), wait });
         }
     }
+}
+
+/// A lock reads all its rows at once. The routines of its select list must see the rows that an INSERT has stored so
+/// far, and so move to the reader. They run for the rows before an OFFSET too, which the reader does not get.
+fn take_routine_calls(query: &mut Query) -> Option<LateCalls> {
+    let mut routines = Vec::new();
+    query.targets.iter().for_each(|target| add_volatile_routines(target, &mut routines));
+    if routines.is_empty() || query.offset.is_some() {
+        return None;
+    }
+    let (width, volatility) = (query.names.len(), query.volatility);
+    let LateValues { source, positions, values } =
+        OutputQuery::new(query.clone(), ColumnUse::Internal).split_late_targets()?;
+    *query = Arc::unwrap_or_clone(source.query);
+    let mut values = Arc::unwrap_or_clone(values.query).targets;
+    for value in &mut values {
+        rewrite_expr(value, 0, &mut |part, depth| match &mut part.node {
+            Node::Column(input) if input.up == depth => input.position += width,
+            _ => {}
+        });
+    }
+    Some(LateCalls { width, values: positions.into_iter().zip(values).collect(), volatility })
 }
 
 fn lateral_locks(relation: &Relation) -> &[RowLock] {

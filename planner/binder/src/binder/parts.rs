@@ -31,6 +31,8 @@ pub(super) struct StatementState<'a> {
     pub reads_target: bool,
     /// Whether the RETURNING at hand is that of an INSERT.
     pub binds_insert_returning: bool,
+    /// Whether the query at hand is part of the source of an INSERT.
+    pub binds_insert_source: bool,
 }
 
 impl<'a> Binder<'a> {
@@ -44,6 +46,7 @@ impl<'a> Binder<'a> {
             written_view: None,
             reads_target: false,
             binds_insert_returning: false,
+            binds_insert_source: false,
         });
     }
 

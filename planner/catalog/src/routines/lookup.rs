@@ -36,6 +36,10 @@ use crate::statement_catalog::{PUBLIC, StatementCatalog};
 pub const DISTRIBUTED_EXEC: &str = "distributed_exec";
 
 impl StatementCatalog {
+    pub fn has_any_routine(&self) -> bool {
+        self.overlay.objects_of(&self.view).any(|object| matches!(object.kind, ObjectKind::Routine(_)))
+    }
+
     /// Whether any schema has a routine of this name.
     pub fn has_routine(&self, name: &str) -> bool {
         name == DISTRIBUTED_EXEC

@@ -35,16 +35,23 @@ use meridian_proto::zone::Zone;
 use meridian_proto::{SqlType, TimeUs};
 
 const NAME: &str = "generate_series";
+const ORDINALITY: &str = "ordinality";
 const NS_PER_US: i64 = 1000;
 const DAYS_PER_MONTH: i64 = 30;
 
-/// The table for constant bounds of one type, and perhaps a step.
-pub(crate) fn series_table(bounds: &[ScalarValue], format: &Format) -> Result<Arc<dyn TableProvider>> {
+/// The table for constant bounds of one type, and perhaps a step. `is_numbered` adds the column of WITH ORDINALITY.
+pub(crate) fn series_table(
+    bounds: &[ScalarValue],
+    is_numbered: bool,
+    format: &Format,
+) -> Result<Arc<dyn TableProvider>> {
     let Some(column) = bounds.first().and_then(|start| SqlType::of_arrow(&start.data_type())) else {
         return internal_err!("{NAME} without a start");
     };
     let (column, series) = series(column, bounds, format)?;
-    let schema = Arc::new(Schema::new(vec![column.field(NAME, false)]));
+    let mut fields = vec![column.field(NAME, false)];
+    fields.extend(is_numbered.then(|| SqlType::Int8.field(ORDINALITY, false)));
+    let schema = Arc::new(Schema::new(fields));
     Ok(Arc::new(SeriesTable { schema, series }))
 }
 
@@ -180,7 +187,7 @@ impl SeriesTable {
     }
 }
 
-/// Generates the series. Its schema is the column, or empty if only rows are counted.
+/// Generates the series. Its schema has only the columns that are read.
 #[derive(Debug)]
 struct SeriesExec {
     column: DataType,
@@ -225,17 +232,25 @@ impl ExecutionPlan for SeriesExec {
     fn execute(&self, _partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let rows = context.session_config().batch_size();
         let (column, schema, mut series) = (self.column.clone(), Arc::clone(&self.schema), self.series.clone());
+        let mut count = 0;
         let batches = std::iter::from_fn(move || {
             let values: Vec<i128> = series.by_ref().take(rows).collect();
-            (!values.is_empty()).then(|| batch(&values, &column, &schema))
+            let first = count + 1;
+            count += values.len() as i64;
+            (!values.is_empty()).then(|| batch(&values, first, &column, &schema))
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), stream::iter(batches))))
     }
 }
 
-fn batch(values: &[i128], column: &DataType, schema: &SchemaRef) -> Result<RecordBatch> {
+/// `first` is the number of the first row.
+fn batch(values: &[i128], first: i64, column: &DataType, schema: &SchemaRef) -> Result<RecordBatch> {
     let options = RecordBatchOptions::new().with_row_count(Some(values.len()));
-    let columns = if schema.fields().is_empty() { vec![] } else { vec![array(values, column)?] };
+    let columns = schema.fields().iter().map(|field| match field.name().as_str() {
+        ORDINALITY => Ok(Arc::new(Int64Array::from_iter_values(first..first + values.len() as i64)) as ArrayRef),
+        _ => array(values, column),
+    });
+    let columns = columns.collect::<Result<_>>()?;
     Ok(RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)?)
 }
 

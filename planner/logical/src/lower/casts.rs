@@ -1,9 +1,13 @@
 //! Casts with PostgreSQL's results and errors.
 
+use std::sync::Arc;
+
 use arrow::datatypes::{DataType, TimeUnit};
-use datafusion::common::ScalarValue;
-use datafusion::logical_expr::Operator;
+use datafusion::common::{DFSchema, ScalarValue};
+use datafusion::logical_expr::{Expr, Operator};
 use meridian_hyperfunctions::numerics::UNLIMITED;
+use meridian_planner_binder::registry::Volatility;
+use meridian_planner_binder::tree::{self, Node};
 use meridian_planner_binder::types::{Category, Type, Typmod};
 use meridian_proto::packed::Packed;
 use meridian_proto::types::UTC;
@@ -11,6 +15,7 @@ use meridian_proto::types::UTC;
 use super::texts::limited;
 use super::value::Typed;
 use super::{Lowering, Result, Value};
+use crate::functions::simplified;
 
 impl Lowering<'_> {
     pub(super) fn cast(&mut self, value: Value, from: Typed<'_>, to: Typed<'_>) -> Result<Value> {
@@ -92,6 +97,12 @@ impl Lowering<'_> {
         Ok(limited(converted, to))
     }
 
+    /// Whether the optimizer would report the error of a cast of a constant, even if no row needs its value.
+    pub(super) fn fails_while_planning(&self, cast: &Value) -> bool {
+        matches!(cast.expr, Expr::Cast(_))
+            && simplified(self.statement.base, cast.expr.clone(), &Arc::new(DFSchema::empty())).is_err()
+    }
+
     /// Converts between a point in time and the session's local time.
     pub(super) fn in_zone(&mut self, time: Value) -> Result<Value> {
         self.kernel("timezone", vec![Value::constant(self.zone()), time])
@@ -147,6 +158,22 @@ impl Lowering<'_> {
         let wanted = held_like(of, &value.data_type);
         self.represent(value, &wanted)
     }
+}
+
+/// Whether a number, on its way to the type `to`, is the same for all rows.
+pub(super) fn is_constant_number(value: &tree::Expr, to: &Type) -> bool {
+    let needs_row = |part: &tree::Expr| {
+        part.level().is_some()
+            || matches!(part.node, Node::Subquery(..) | Node::Set(_) | Node::Window(_) | Node::Grouping(_))
+    };
+    [&value.of, to].iter().all(|of| of.category() == Category::Number)
+        && !value.any(&mut |part, _| needs_row(part))
+        && value.volatility() < Volatility::Volatile
+}
+
+/// Like [`is_constant_number`], for a number that PostgreSQL computes only when it has a row.
+pub(super) fn is_stable_constant(value: &tree::Expr, to: &Type) -> bool {
+    is_constant_number(value, to) && value.volatility() == Volatility::Stable
 }
 
 /// The Arrow type for a SQL type that is nearest to `found`.

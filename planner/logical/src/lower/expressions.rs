@@ -13,6 +13,7 @@ use meridian_planner_binder::types::Type;
 use meridian_proto::packed::Packed;
 
 use super::calls::pair;
+use super::casts::is_stable_constant;
 use super::keys::{Use, compare_fields};
 use super::value::{Typed, joined};
 use super::{Lowering, Result, Value};
@@ -69,7 +70,9 @@ impl Lowering<'_> {
                 if let Some(known) = known {
                     self.infinite_times = known;
                 }
-                self.cast(lowered, value.as_ref().into(), expr.into())
+                let cast = self.cast(lowered, value.as_ref().into(), expr.into())?;
+                let waits = is_stable_constant(value, &expr.of) && self.fails_while_planning(&cast);
+                if waits { self.opaque(cast) } else { Ok(cast) }
             }
             Node::TryCast(value) => {
                 let data_type = Typed::from(expr).arrow();

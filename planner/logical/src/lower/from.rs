@@ -17,12 +17,12 @@ use meridian_planner_syntax::name::Name;
 
 use super::lazy::{filter_late, take_late_terms};
 use super::positions::{sorted_by_position, with_positions};
-use super::sets::reading;
 use super::subqueries::subquery;
 use super::value::joined;
 use super::{Lowering, Result, Rows, Value, filtered, lost, one_row};
 use crate::expansion::check_relations;
 use crate::rules::barrier::SecurityBarrier;
+use crate::rules::effects::reading;
 use crate::rules::sorted_inputs::keep_sort;
 
 impl Lowering<'_> {

@@ -72,12 +72,12 @@ impl Lowering<'_> {
         self.may_overflow |= terms.iter().any(is_fallible);
         // A cautious plan keeps its terms, since it would have to sort the whole table.
         if self.is_lazy {
-            self.frame().terms_after_sort = terms.extract_if(.., |term| is_fallible(term)).collect();
+            self.frame().terms_after_sort.splice(..0, terms.extract_if(.., |term| is_fallible(term)));
         }
     }
 
     /// Whether a query asks for the first rows of one table, by a column of an index or of a hypertable.
-    fn follows_index(&self, query: &Query) -> bool {
+    pub(super) fn follows_index(&self, query: &Query) -> bool {
         let ([relation], Some(first), Some(_)) = (query.relations.as_slice(), query.order.first(), &query.limit) else {
             return false;
         };

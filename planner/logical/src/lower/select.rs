@@ -17,12 +17,13 @@ use super::from::after_from;
 use super::keys::Use;
 use super::lazy::{filter_late, take_late_terms};
 use super::limits::sorted;
-use super::sets::{has_set, reading};
+use super::sets::has_set;
 use super::subqueries::is_correlated;
 use super::value::joined;
 use super::{Frame, Lowering, Result, Rows, Value, filtered, lost, one_row};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
+use crate::rules::effects::reading;
 use crate::rules::guards::may_fail;
 use crate::rules::partial_functions::{is_fallible, is_partial};
 use crate::rules::sorted_inputs::{ALL_ROWS, keep_sort, restore_order};
@@ -45,8 +46,9 @@ impl Lowering<'_> {
             self.has_effects |= query.volatility == Volatility::Effects || calls_routine(query);
         }
         let stops_early = query.limit.is_some() && query.order.is_empty() && query.groups.is_none();
-        let limits_effects = query.limit.is_some() && self.has_acting_target(query);
-        self.in_frame(Frame { stops_early, limits_effects, ..frame }, |lowering| {
+        let limits_effects = (query.limit.is_some() || query.offset.is_some()) && self.has_acting_target(query);
+        let skips_rows = query.offset.is_some();
+        self.in_frame(Frame { stops_early, limits_effects, skips_rows, ..frame }, |lowering| {
             let ctes = lowering.ctes(query)?;
             let Rows { plan, columns: keys } = lowering.before_targets(query)?;
             lowering.frame().is_in_target = true;
@@ -83,8 +85,18 @@ impl Lowering<'_> {
         written: Vec<&tree::Expr>,
     ) -> Result<LogicalPlan> {
         let (mut terms, mut has_gate) = (Vec::with_capacity(written.len()), false);
+        let stops_at_limit =
+            query.volatility == Volatility::Effects && self.follows_index(query) && !is_correlated(query);
         for term in written {
-            let expr = self.ordered_value(term)?.expr;
+            let value = self.ordered_value(term)?;
+            // A queue takes advisory locks here, and PostgreSQL's index scan ends with the last row of the limit.
+            if stops_at_limit && self.acts(term) && !has_subquery(&value.expr) {
+                let late = self.on_single_rows(value)?.expr;
+                self.frame().terms_after_sort.push(late);
+                self.has_single_row_terms = true;
+                continue;
+            }
+            let expr = value.expr;
             has_gate |= self.frames.len() == 1 && has_subquery(&expr) && !term.reads_level(0);
             terms.push(expr);
         }
@@ -360,13 +372,13 @@ fn has_late_sets(query: &Query, on: &[usize]) -> bool {
     !query.order.is_empty() && query.targets.iter().any(has_set) && !keys.any(|key| has_set(&query.targets[*key]))
 }
 
-/// Whether the select list must also run for the rows before an OFFSET. A subquery in it would lose their order.
+/// Whether the select list must also run for the rows before an OFFSET.
 fn calls_for_skipped_rows(query: &Query) -> bool {
     let mut parts = query.targets.iter().flat_map(tree::Expr::own_parts);
     query.offset.is_some()
         && query.volatility == Volatility::Effects
         && !has_computed_limit(query)
-        && !parts.any(|part| matches!(part.node, Node::Subquery(..) | Node::Set(_)))
+        && !parts.any(|part| matches!(part.node, Node::Set(_)))
 }
 
 /// Whether rows are limited by their numbers, which does not end the input early.

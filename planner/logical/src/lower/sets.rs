@@ -93,8 +93,8 @@ impl Lowering<'_> {
         calls: &[&tree::Expr],
         is_numbered: bool,
     ) -> Result<Rows> {
-        if let ([only], LogicalPlan::EmptyRelation(_), false) = (calls, &input, is_numbered)
-            && let Some(rows) = self.streamed_series(only)?
+        if let ([only], LogicalPlan::EmptyRelation(_)) = (calls, &input)
+            && let Some(rows) = self.streamed_series(only, is_numbered)?
         {
             return Ok(rows);
         }
@@ -140,7 +140,7 @@ impl Lowering<'_> {
         Ok(Rows { plan, columns })
     }
 
-    fn streamed_series(&mut self, expr: &tree::Expr) -> Result<Option<Rows>> {
+    fn streamed_series(&mut self, expr: &tree::Expr, is_numbered: bool) -> Result<Option<Rows>> {
         let Node::Call(call) = &expr.node else { return Ok(None) };
         if call.function.special() != Some(Special::Series) {
             return Ok(None);
@@ -154,7 +154,7 @@ impl Lowering<'_> {
         else {
             return Ok(None);
         };
-        let table = series_table(&bounds, &self.statement.environment.format)?;
+        let table = series_table(&bounds, is_numbered, &self.statement.environment.format)?;
         let plan = LogicalPlanBuilder::scan(self.qualifier("series"), provider_as_source(table), None)?.build()?;
         Ok(Some(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan }))
     }
@@ -212,12 +212,6 @@ impl Lowering<'_> {
 /// Whether an expression of a query has a set.
 pub(super) fn has_set(expr: &tree::Expr) -> bool {
     expr.any(&mut |part, depth| depth == 0 && matches!(part.node, Node::Set(_)))
-}
-
-/// A condition that always holds, but reads the values. The optimizer then keeps the calls that make them.
-pub(super) fn reading(values: impl IntoIterator<Item = Expr>) -> Option<Expr> {
-    let read = values.into_iter().map(Expr::is_null).reduce(Expr::or)?;
-    Some(read.or(datafusion::functions::math::expr_fn::random().lt(lit(2.0))))
 }
 
 /// For each set of a query, the number of expressions that read it.

@@ -3,6 +3,7 @@
 //! Such calls in different clauses are marked, so that their operators get one row at a time.
 
 use datafusion::logical_expr::{LogicalPlan, Operator, lit};
+use meridian_planner_binder::late_values::add_volatile_routines;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, Call, Node, Query};
@@ -25,13 +26,20 @@ impl Lowering<'_> {
 
     /// Whether the select list itself has a call whose effect shows.
     pub(super) fn has_acting_target(&self, query: &Query) -> bool {
-        let acts = |routine: &String| self.statement.relations.has_visible_effects(routine);
-        query.volatility == Volatility::Effects
-            && query.targets.iter().flat_map(StateAccess::within).any(|access| match access {
-                StateAccess::Anything => query.all_volatile_routines().iter().any(acts),
-                StateAccess::ReadSequence | StateAccess::ReadSetting | StateAccess::ReadClock => false,
-                _ => true,
-            })
+        query.volatility == Volatility::Effects && query.targets.iter().any(|target| self.acts(target))
+    }
+
+    /// Whether an expression has a call whose effect shows, outside of its subqueries.
+    pub(super) fn acts(&self, expr: &tree::Expr) -> bool {
+        StateAccess::within(expr).into_iter().any(|access| match access {
+            StateAccess::Anything => {
+                let mut routines = Vec::new();
+                add_volatile_routines(expr, &mut routines);
+                routines.iter().any(|routine| self.statement.relations.has_visible_effects(routine))
+            }
+            StateAccess::ReadSequence | StateAccess::ReadSetting | StateAccess::ReadClock => false,
+            _ => true,
+        })
     }
 
     /// Computes the targets whose calls interfere. Their `values` then read a column of the returned plan.

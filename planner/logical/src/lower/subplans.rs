@@ -6,7 +6,7 @@
 //! | a subquery that reads or changes the state that other calls use | a join would run before or after all of them |
 //! | an uncorrelated volatile subquery of a recursive term | a join would run again in each step |
 //! | a subquery that may fail, in a very long OR | each join would repeat all conditions before it |
-//! | a correlated subquery beside a side effect, below a LIMIT | the effect would come before the join and the limit |
+//! | a subquery beside a side effect, below LIMIT or OFFSET | the effect would come before the join and the limit |
 //! | a correlated subquery with FOR UPDATE | a join would lock rows beyond its limit |
 //! | in a lazy plan, each subquery | a join evaluates it for excluded rows |
 //! | in a cautious plan, a correlated subquery that may fail | the same |
@@ -58,7 +58,9 @@ impl Lowering<'_> {
         let is_lazy = self.is_lazy || self.is_last_attempt() && self.may_fail_as_join(&plan)?;
         let is_on_demand = is_interleaved
             || is_lazy
-            || self.frame().limits_effects && self.frame().is_in_target && !outer_columns(&plan)?.is_empty()
+            || self.frame().limits_effects
+                && self.frame().is_in_target
+                && (self.frame().skips_rows || !outer_columns(&plan)?.is_empty())
             || self.frame().is_in_long_or && has_partial(&plan)
             || is_deep && query.volatility == Volatility::Effects;
         let is_repeated = self.recursion_depth > 0 && query.volatility >= Volatility::Volatile;

@@ -10,9 +10,11 @@ use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_binder::output::{ColumnUse, OutputQuery};
+use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::tree::{ColumnRef, From, Node, Query, Relation, Source};
 use meridian_planner_binder::types::{Field, Type};
 
+use super::casts::{is_constant_number, is_stable_constant};
 use super::outputs::column_of;
 use super::value::Typed;
 use super::{Frame, Lowering, Result, Rows, Value, lost, one_row};
@@ -78,18 +80,48 @@ impl Lowering<'_> {
     }
 
     fn converted_outputs(&mut self, values: Vec<Value>, rows: &OutputQuery) -> Result<Vec<(Value, OutputColumn)>> {
-        let convert = |((value, field), usage): ((Value, Field), &ColumnUse)| {
+        let mut outputs = Vec::with_capacity(values.len());
+        for (position, ((value, field), usage)) in
+            values.into_iter().zip(rows.query.columns()).zip(&rows.uses).enumerate()
+        {
             let (value, field) = match usage {
-                ColumnUse::External => return self.written_out(value, &field),
+                ColumnUse::External => {
+                    outputs.push(self.written_out(value, &field)?);
+                    continue;
+                }
                 ColumnUse::Internal => (value, field),
                 ColumnUse::Assigned(column) => {
-                    (self.assigned(value, &field, column)?, Field { name: field.name, ..column.clone() })
+                    let value = self.assigned(value, &field, column)?;
+                    let waits = self.overflow_needs_row(&rows.query, position, &field, column)?;
+                    (if waits { self.opaque(value)? } else { value }, Field { name: field.name, ..column.clone() })
                 }
             };
             let column = column_of(&field, &value.data_type);
-            Ok((value, column))
-        };
-        values.into_iter().zip(rows.query.columns()).zip(&rows.uses).map(convert).collect()
+            outputs.push((value, column));
+        }
+        Ok(outputs)
+    }
+
+    /// Whether a constant does not fit its column, and PostgreSQL finds that out only with the first row. It merges
+    /// only a simple query into its statement, and folds only immutable calls.
+    fn overflow_needs_row(&mut self, query: &Query, position: usize, from: &Field, column: &Field) -> Result<bool> {
+        let is_merged = query.groups.is_none()
+            && query.distinct.is_none()
+            && query.limit.is_none()
+            && query.offset.is_none()
+            && query.order.is_empty()
+            && query.windows.is_empty()
+            && query.sets.is_empty()
+            && query.ctes.is_empty()
+            && query.volatility < Volatility::Volatile;
+        let (target, test) =
+            (&query.targets[position], if is_merged { is_stable_constant } else { is_constant_number });
+        if !test(target, &column.of) {
+            return Ok(false);
+        }
+        let constant = self.in_frame(Frame::default(), |lowering| lowering.value(target))?;
+        let assigned = self.assigned(constant, from, column)?;
+        Ok(self.fails_while_planning(&assigned))
     }
 }
 

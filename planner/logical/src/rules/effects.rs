@@ -6,9 +6,10 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err};
+use datafusion::functions::math::expr_fn::random;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    TypeSignature, Volatility,
+    ColumnarValue, Expr, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
+    Signature, TypeSignature, Volatility, lit,
 };
 use meridian_fragment::{PlanWalk, TreeWalk, is_known_scalar};
 use meridian_planner_base::errors::external;
@@ -35,6 +36,20 @@ pub(crate) fn blocking(expr: Expr) -> Result<Expr> {
 pub(crate) fn is_awaited(expr: &Expr) -> bool {
     // The closure never fails.
     expr.exists(|part| Ok(is_asynchronous(part))).unwrap_or(true)
+}
+
+/// A condition that always holds, but reads the values. The optimizer then keeps the calls that make them.
+pub(crate) fn reading(values: impl IntoIterator<Item = Expr>) -> Option<Expr> {
+    Some(values.into_iter().map(Expr::is_null).reduce(Expr::or)?.or(unfoldable_true()))
+}
+
+/// Whether a condition is one of [`reading`].
+pub(super) fn is_reading(condition: &Expr) -> bool {
+    matches!(condition, Expr::BinaryExpr(either) if either.op == Operator::Or && *either.right == unfoldable_true())
+}
+
+fn unfoldable_true() -> Expr {
+    random().lt(lit(2.0))
 }
 
 /// Whether a plan or a subquery of it has a volatile call.

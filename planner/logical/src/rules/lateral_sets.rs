@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
-use datafusion::common::{Column, DFSchemaRef, Result, ScalarValue, TableReference};
+use datafusion::common::{Column, DFSchemaRef, NullHandling, Result, ScalarValue, TableReference};
 use datafusion::logical_expr::{EmptyRelation, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, SubqueryAlias};
 use datafusion::optimizer::AnalyzerRule;
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_syntax::output_names::HIDDEN;
+
+use super::effects::is_reading;
 
 #[derive(Debug)]
 pub(crate) struct LateralSets;
@@ -34,11 +36,14 @@ impl AnalyzerRule for LateralSets {
 /// The join's rows without a join; `None` if the join has to stay.
 fn without_join(join: &Join) -> Result<Option<LogicalPlan>> {
     let is_always = matches!(&join.filter, None | Some(Expr::Literal(ScalarValue::Boolean(Some(true)), _)));
-    // An outer join must return a row of NULLs where the subquery returns none.
-    if join.join_type != JoinType::Inner || !join.on.is_empty() || !is_lateral(&join.right) {
+    if !join.on.is_empty() || !is_lateral(&join.right) {
         return Ok(None);
     }
-    let left = Left::new(&join.left)?;
+    let is_outer = join.join_type == JoinType::Left && is_always && can_keep_rows(&join.right, true);
+    if join.join_type != JoinType::Inner && !is_outer {
+        return Ok(None);
+    }
+    let left = Left::new(&join.left, is_outer)?;
     let Some(grafted) = left.graft(&join.right)? else { return Ok(None) };
     let right = join.right.schema().columns().into_iter().map(Expr::Column);
     let columns = left.restored().chain(right).collect::<Vec<_>>();
@@ -47,6 +52,27 @@ fn without_join(join: &Join) -> Result<Option<LogicalPlan>> {
         plan = plan.filter(filter.clone())?;
     }
     plan.build().map(Some)
+}
+
+/// Whether a subquery has one row, or can give a row of NULLs in place of an empty set. `is_bare`: the operators above
+/// it only pass columns on, so that NULLs stay NULLs.
+fn can_keep_rows(plan: &LogicalPlan, is_bare: bool) -> bool {
+    match plan {
+        LogicalPlan::EmptyRelation(one) => one.produce_one_row,
+        LogicalPlan::Subquery(lateral) => can_keep_rows(&lateral.subquery, is_bare),
+        LogicalPlan::SubqueryAlias(alias) => can_keep_rows(&alias.input, is_bare),
+        LogicalPlan::Filter(filter) => is_reading(&filter.predicate) && can_keep_rows(&filter.input, is_bare),
+        LogicalPlan::Projection(list) => {
+            let is_column = |expr: &Expr| matches!(expr.clone().unalias(), Expr::Column(_));
+            can_keep_rows(&list.input, is_bare && list.expr.iter().all(is_column))
+        }
+        LogicalPlan::Unnest(sets) => {
+            is_bare
+                && sets.exec_columns.len() == sets.input.schema().fields().len()
+                && can_keep_rows(&sets.input, false)
+        }
+        _ => false,
+    }
 }
 
 fn is_lateral(plan: &LogicalPlan) -> bool {
@@ -61,15 +87,17 @@ fn is_lateral(plan: &LogicalPlan) -> bool {
 struct Left {
     plan: LogicalPlan,
     schema: DFSchemaRef,
+    /// Whether a row remains whose sets are empty.
+    keeps_rows: bool,
 }
 
 impl Left {
-    fn new(plan: &Arc<LogicalPlan>) -> Result<Self> {
+    fn new(plan: &Arc<LogicalPlan>, keeps_rows: bool) -> Result<Self> {
         let schema = Arc::clone(plan.schema());
         let columns = schema.columns().into_iter().enumerate();
         let renamed = columns.map(|(index, column)| Expr::Column(column).alias(hidden_name(index)));
         let plan = LogicalPlanBuilder::from(Arc::clone(plan)).project(renamed.collect::<Vec<_>>())?.build()?;
-        Ok(Self { plan, schema })
+        Ok(Self { plan, schema, keeps_rows })
     }
 
     fn hidden(&self) -> impl Iterator<Item = Expr> + '_ {
@@ -110,7 +138,11 @@ impl Left {
             }
             LogicalPlan::Unnest(unnest) => {
                 let Some(builder) = input(&unnest.input)? else { return Ok(None) };
-                builder.unnest_columns_with_options(unnest.exec_columns.clone(), unnest.options.clone())?
+                let mut options = unnest.options.clone();
+                if self.keeps_rows {
+                    options.null_handling = NullHandling::PreserveAndExpandEmpty;
+                }
+                builder.unnest_columns_with_options(unnest.exec_columns.clone(), options)?
             }
             _ => return Ok(None),
         };

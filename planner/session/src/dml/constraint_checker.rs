@@ -85,7 +85,7 @@ pub(crate) struct ConstraintChecker {
     has_changing_parts: bool,
     /// The rows that enclosing statements are about to replace.
     pending: Vec<PendingRows>,
-    /// The rest of the transaction, with the statement's triggers; `None` if none can fire.
+    /// The rest of the transaction, with the statement's triggers; `None` if none can fire and no function can write.
     host: Option<Box<Session>>,
 }
 
@@ -137,18 +137,25 @@ impl WriteExecutor<'_> {
     }
 
     fn host_for_checker(&mut self) -> Option<Box<Session>> {
-        let triggers = &mut self.session.write_state_mut().triggers;
+        let state = self.session.write_state_mut();
+        let calls_write = state.checker_calls_write;
         let triggers =
-            triggers.take_if(|active| active.begun.iter().any(|(_, event)| *event != TriggerEvent::Insert))?;
+            state.triggers.take_if(|active| active.begun.iter().any(|(_, event)| *event != TriggerEvent::Insert));
+        if triggers.is_none() && !calls_write {
+            return None;
+        }
         let mut host = Box::new(self.session.fork());
-        host.write_state_mut().triggers = Some(triggers);
+        let state = host.write_state_mut();
+        (state.triggers, state.checker_calls_write) = (triggers, calls_write);
         Some(host)
     }
 
     /// Returns the writes to the open transaction. Without one they are returned to the caller.
     pub(crate) fn give_back(&mut self, checker: ConstraintChecker) -> Option<Transaction> {
         if let Some(mut host) = checker.host {
-            self.session.write_state_mut().triggers = host.write_state_mut().triggers.take();
+            if let Some(triggers) = host.write_state_mut().triggers.take() {
+                self.session.write_state_mut().triggers = Some(triggers);
+            }
             self.session.rejoin(*host);
         }
         enqueue(&mut self.session.write_state_mut().queue, checker.events);

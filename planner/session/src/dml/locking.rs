@@ -9,7 +9,7 @@ use arrow::datatypes::Int64Type;
 use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_binder::statement::BoundLock;
+use meridian_planner_binder::statement::{BoundLock, BoundOperation};
 use meridian_planner_binder::tree::{CorrelatedLock, RowWait};
 use meridian_planner_logical::plan::with_limit;
 use meridian_proto::catalog::Table;
@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::constraint_checker::ConstraintChecker;
 use super::executor::WriteExecutor;
 use super::routine_host::RoutineHost;
+use super::row_feed::RowFeed;
 use super::table_writer::commit_own;
 use super::update_delete::whole_rows;
 use super::write_context::WriteContext;
@@ -40,12 +41,16 @@ struct Candidates {
     snapshot: StatementSnapshot,
 }
 
-/// Makes a query lock only its first rows, which are all that SELECT INTO and a scalar function read.
-pub(super) fn limit_locks(lock: &mut BoundLock, count: usize) {
-    if lock.wait == RowWait::Skip {
-        lock.rows_max = count;
-    } else if let Some(limited) = with_limit(&lock.rows.query, count) {
-        lock.rows.query = limited.into();
+/// Makes a query lock, or make calls for, only its first rows. SELECT INTO and a scalar function read no others.
+pub(super) fn limit_rows(main: &mut BoundOperation, count: usize) {
+    let rows = match main {
+        BoundOperation::Lock(lock) if lock.wait == RowWait::Skip => return lock.rows_max = count,
+        BoundOperation::Lock(lock) => &mut lock.rows,
+        BoundOperation::Query(rows) => rows,
+        _ => return,
+    };
+    if let Some(limited) = with_limit(&rows.query, count) {
+        rows.query = limited.into();
     }
 }
 
@@ -64,8 +69,10 @@ impl WriteExecutor<'_> {
         let (rows, tables) = (RecordBatch::new_empty(Arc::clone(&schema)), query.locked.clone());
         let mut candidates = Candidates { rows, width, tables, skips_unmatched: query.skips_unmatched, snapshot };
         let (kept, memory);
-        if query.wait == RowWait::Skip && window.1 < usize::MAX && query.rows.split_late_values().is_some() {
-            let rows = Box::pin(self.lock_singly(query, &mut candidates, window, context)).await?;
+        let stops_early = query.wait == RowWait::Skip && window.1 < usize::MAX;
+        if let Some(late) = stops_early.then(|| query.rows.split_for_first_rows()).flatten() {
+            let feed = Box::pin(self.start_split_feed(&query.rows, Some(late), None, context)).await?;
+            let rows = Box::pin(self.lock_singly(query, feed, &mut candidates, window, context)).await?;
             (kept, memory) = collect(ready(concat_batches(&schema, &rows)?), &schema, &self.session.gateway).await?;
         } else {
             let plan = self.session.watched.note(plan)?;
@@ -84,15 +91,16 @@ impl WriteExecutor<'_> {
         Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready_within(rows, memory), tag: "SELECT" })
     }
 
-    /// SKIP LOCKED with side effects in the select list, which must end with the last row that the limit keeps.
+    /// SKIP LOCKED with side effects, which must end with the last row that the limit keeps.
     async fn lock_singly(
         &mut self,
         query: &BoundLock,
+        mut feed: RowFeed,
         candidates: &mut Candidates,
         (offset, limit): (usize, usize),
         context: &WriteContext<'_>,
     ) -> Result<Vec<RecordBatch>, SqlError> {
-        let (mut feed, mut kept) = (self.start_feed(&query.rows, None, context).await?, Vec::new());
+        let mut kept = Vec::new();
         while !feed.is_done() && limit > 0 && kept.len() < offset.saturating_add(limit) {
             let Some(row) = self.next_row(&mut feed, context).await? else { continue };
             candidates.rows = row;

@@ -85,8 +85,17 @@ impl WriteExecutor<'_> {
         changed: Option<TableId>,
         context: &WriteContext<'_>,
     ) -> Result<RowFeed, SqlError> {
+        self.start_split_feed(query, query.split_late_values(), changed, context).await
+    }
+
+    pub(super) async fn start_split_feed(
+        &mut self,
+        query: &OutputQuery,
+        late: Option<LateValues>,
+        changed: Option<TableId>,
+        context: &WriteContext<'_>,
+    ) -> Result<RowFeed, SqlError> {
         self.begin_single_rows();
-        let late = query.split_late_values();
         let plan = Box::pin(self.plan_source(late.as_ref().map_or(query, |late| &late.source), context)).await?;
         let schema = plan.schema();
         let plan = self.session.watched.note(plan)?;

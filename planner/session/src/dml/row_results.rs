@@ -35,6 +35,17 @@ impl<'a> ResultClauses<'a> {
     pub(super) fn after(self, defaults: &'a [StateAccess]) -> Self {
         Self { defaults, ..self }
     }
+
+    fn sources(self) -> impl Iterator<Item = &'a OutputQuery> {
+        self.cells.iter().map(|group| &group.row).chain(self.query)
+    }
+
+    /// Whether the calls that compute the rows change a setting.
+    fn change_settings(self) -> bool {
+        let with_effects = self.sources().filter(|rows| rows.query.volatility == Volatility::Effects);
+        let accesses = with_effects.flat_map(|rows| StateAccess::all_within(&rows.query));
+        accesses.chain(self.defaults.iter().cloned()).any(|access| access == StateAccess::SetSetting)
+    }
 }
 
 impl<'a> From<&'a BoundInsert> for ResultClauses<'a> {
@@ -70,6 +81,7 @@ impl WriteExecutor<'_> {
         queries.any(|rows| {
             rows.query.volatility >= Volatility::Volatile
                 && (self.values_read(rows, clauses.table, context) || self.must_keep_step(rows, clauses, context))
+                || clauses.change_settings() && StateAccess::reads_settings(&rows.query)
         })
     }
 
@@ -86,8 +98,7 @@ impl WriteExecutor<'_> {
                 .into_iter()
                 .filter(move |access| acts || *access != StateAccess::Anything)
         };
-        let sources = clauses.cells.iter().map(|group| &group.row).chain(clauses.query);
-        let earlier: Vec<_> = sources.flat_map(accesses).chain(clauses.defaults.iter().cloned()).collect();
+        let earlier: Vec<_> = clauses.sources().flat_map(accesses).chain(clauses.defaults.iter().cloned()).collect();
         effects(result).contains(&CodeEffects::Writes)
             || StateAccess::interfere_with(&accesses(result).collect::<Vec<_>>(), &earlier)
     }

@@ -17,6 +17,7 @@ use super::constraint_checker::{Admitted, ConstraintChecker, Hashes, Merging, Up
 use super::executor::WriteExecutor;
 use super::policy_checker::PolicyChecks;
 use super::returning::with_update_flags;
+use super::routine_host::RoutineHost;
 use crate::dml::table_keys::{keys_of, refers_to_itself};
 use crate::statement_snapshot::StatementSnapshot;
 
@@ -236,9 +237,10 @@ impl WriteExecutor<'_> {
             writer.watch.iter_mut().filter(|watch| watch.is_full()).for_each(Watch::forget);
         }
         let is_firing = self.is_firing();
+        let may_have_lost_keys = is_firing || self.session.write_state().checker_calls_write;
         let mut checker = self.checker(writer.own.take(), &writer.catalog, writer.snapshot.command, &writer.cancel);
         let admitted = async {
-            if let Some(watch) = writer.watch.as_mut().filter(|_| is_firing) {
+            if let Some(watch) = writer.watch.as_mut().filter(|_| may_have_lost_keys) {
                 checker.forget_deleted(watch, &writer.table, &batch).await?;
             }
             writer.admit(&mut checker, batch).await

@@ -38,6 +38,7 @@ impl WriteExecutor<'_> {
         operation: &BoundOperation,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
+        self.prepare_checker_calls(operation, catalog);
         let (table, inserts, changes): (_, _, Vec<Option<&Vec<usize>>>) = match operation {
             BoundOperation::Query(_) | BoundOperation::Lock(_) => return Ok(()),
             _ if catalog.triggers().next().is_none() => return Ok(()),
@@ -319,12 +320,8 @@ impl WriteExecutor<'_> {
         if event == TriggerEvent::Delete {
             return Ok((kept, gone, come));
         }
-        let mut catalog = self.triggers()?.catalog.clone();
+        let catalog = self.triggers()?.catalog.clone();
         let writes = self.constraints_write(table, &catalog);
-        if writes {
-            // Within a checker, the transaction belongs to another session than the one that made the catalog.
-            catalog = self.session.with_code(catalog);
-        }
         let planning = self.session.planning(&catalog);
         let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;
         let complete = |_: &Self| maker.complete(&columns, kept.true_count());

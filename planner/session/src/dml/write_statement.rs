@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::cached_binding::WriteBinding;
 use super::executor::WriteExecutor;
-use super::locking::limit_locks;
+use super::locking::limit_rows;
 use super::routine_host::RoutineHost;
 use super::write_context::{CacheLookup, LockedWrite, WriteContext};
 use crate::session::Session;
@@ -80,8 +80,8 @@ impl WriteExecutor<'_> {
         let mut locked = self.lock_bound(&bind, cancel).await?;
         let early_lookup = self.find_query(&mut locked, syntax, parameters, cancel).await?;
         let LockedWrite { mut bound, generic, snapshot, catalog, environment } = locked;
-        if let (BoundOperation::Lock(lock), Some(count)) = (&mut bound.main, self.session.evaluation.get().rows_max) {
-            limit_locks(lock, count);
+        if let Some(count) = self.session.evaluation.get().rows_max {
+            limit_rows(&mut bound.main, count);
         }
         let mut context = WriteContext::new(&catalog, parameters, cancel);
         context.environment = environment.into();

@@ -331,19 +331,19 @@ fn until_canceled(fetched: Outcome, cancel: CancellationToken) -> Outcome {
 pub(super) fn check_nested(statement: &Statement, is_reader: bool) -> Result<(), SqlError> {
     use Statement::{Begin, Commit, CopyFrom, CopyTo, Declare, DiscardAll, Release, Rollback, RollbackTo, Savepoint};
     match statement {
-            Statement::Query(_) | Statement::Show { .. } | Statement::Refused(_) => Ok(()),
-            Begin { .. } | Commit { .. } | Rollback { .. } | Savepoint { .. } | RollbackTo { .. } | Release { .. } => {
-                Err(SqlError::unsupported("this transaction command is not supported in routines"))
-            }
-            CopyFrom(copy) if copy.file.url.is_some() && !is_reader => Ok(()),
-            CopyTo(copy) if copy.file.url.is_some() && !is_reader => Ok(()),
-            CopyFrom(_) | CopyTo(_) | Declare(_) | DiscardAll => {
-                Err(SqlError::unsupported("COPY without a URL, DECLARE and DISCARD ALL are not supported in routines"))
-            }
-            _ if is_reader => Err(SqlError::unsupported("this call of a function may only read").with_hint(
-                "A function that writes must be VOLATILE. It cannot write from ON CONFLICT, a policy, a referential action, \
-                 ALTER TABLE or the cursor of a DECLARE statement.",
-            )),
-            _ => Ok(()),
+        Statement::Query(_) | Statement::Show { .. } | Statement::Refused(_) => Ok(()),
+        Begin { .. } | Commit { .. } | Rollback { .. } | Savepoint { .. } | RollbackTo { .. } | Release { .. } => {
+            Err(SqlError::unsupported("this transaction command is not supported in routines"))
         }
+        CopyFrom(copy) if copy.file.url.is_some() && !is_reader => Ok(()),
+        CopyTo(copy) if copy.file.url.is_some() && !is_reader => Ok(()),
+        CopyFrom(_) | CopyTo(_) | Declare(_) | DiscardAll => {
+            Err(SqlError::unsupported("COPY without a URL, DECLARE and DISCARD ALL are not supported in routines"))
+        }
+        _ if is_reader => Err(SqlError::unsupported("this call of a function may only read").with_hint(
+            "A function that writes must be VOLATILE. It cannot write from a policy, or from the cursor of a \
+                 DECLARE statement.",
+        )),
+        _ => Ok(()),
+    }
 }

@@ -75,6 +75,7 @@ impl RoutineHost for Session {
     fn fork(&mut self) -> Self {
         let mut forked = self.split();
         forked.code.running.may_fire = self.code.running.may_fire;
+        forked.code.running.forked_from = Some(Arc::clone(&self.code.host));
         forked
     }
 
@@ -96,7 +97,9 @@ impl RoutineHost for Session {
     }
 
     fn effects_of(&self, code: RowCode<'_>, catalog: &StatementCatalog) -> CodeEffects {
-        let has_own_transaction = self.code.running.may_fire && self.code.level.node.is_none();
+        let running = &self.code.running;
+        let has_own_transaction =
+            (running.may_fire || running.writes.rewritten.is_some()) && self.code.level.node.is_none();
         if has_own_transaction { effects_of(code, catalog) } else { CodeEffects::None }
     }
 }

@@ -205,7 +205,9 @@ impl Session {
         let known = self.code.running.writes.pending.clone().map(|(table, rows)| (table, Some(rows)));
         session.code.level.pending.extend(known.or(changed.map(|table| (table, None))));
         let borrower = Arc::new(Borrower::new(Some(session)));
-        self.code.host.caller().borrower = Arc::downgrade(&borrower);
+        for host in self.code.running.forked_from.iter().chain([&self.code.host]) {
+            host.caller().borrower = Arc::downgrade(&borrower);
+        }
         Some(Loan(borrower))
     }
 

@@ -68,6 +68,8 @@ pub(super) struct Running {
     pub owns_transaction: bool,
     pub has_run_code: bool,
     pub writes: WriteState,
+    /// For the host of a constraint checker: the host of the functions that its statement has compiled.
+    pub forked_from: Option<Arc<SessionHost>>,
 }
 
 #[derive(Default)]

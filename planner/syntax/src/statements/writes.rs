@@ -35,6 +35,13 @@ impl WriteStatement {
         Self { tree, fingerprint: None, has_returning: false, shape: None }
     }
 
+    /// Whether only the WITH clause writes.
+    pub fn is_select(&self) -> bool {
+        use ast::SetExpr::{Delete, Insert, Merge, Update};
+        let writes = |query: &ast::Query| matches!(*query.body, Insert(_) | Update(_) | Delete(_) | Merge(_));
+        matches!(self.tree.get().map(AsRef::as_ref), Some(ast::Statement::Query(query)) if !writes(query))
+    }
+
     /// Another statement of this shape. Its RETURNING has no constants, so the plan's key has all of them.
     pub(crate) fn with_text(&self, whole: Fingerprint) -> Option<Self> {
         let fingerprint = Some(whole.with_shape_of(self.fingerprint.as_ref()?));

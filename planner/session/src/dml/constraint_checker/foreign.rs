@@ -494,7 +494,9 @@ impl ConstraintChecker {
             let changed = if deletes {
                 pointing.slice(0, 0)
             } else {
-                self.repointed(action, other, reference, &pointing, &rows.come, &lost)?
+                let lent = self.lend_to_calls(other, &pointing)?;
+                let repointed = self.repointed(action, other, reference, &pointing, &rows.come, &lost);
+                self.reclaim_from_calls(other, lent).await.and(repointed)?
             };
             self.write_action(other, pointing, changed, now.snapshot).await?;
             // The default may be one of the lost keys.

@@ -1,4 +1,5 @@
-//! The triggers of the rows that a checker changes. The checker has the transaction's writes, and lends them back.
+//! The triggers and functions of the rows that a checker changes. The checker has the transaction's writes, and lends
+//! them back.
 
 use std::sync::Arc;
 
@@ -12,14 +13,22 @@ use meridian_proto::sqlstate::INTERNAL_ERROR;
 use super::ConstraintChecker;
 use crate::dml::after_events::AfterEvent;
 use crate::dml::executor::WriteExecutor;
-use crate::dml::pending_rows::changed_twice;
+use crate::dml::pending_rows::{PendingSet, changed_twice};
 use crate::dml::routine_host::RoutineHost;
 use crate::dml::update_delete::hashes_of_rows;
 use crate::dml::write_state::ActiveTriggers;
+use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 
 /// Which rows BEFORE triggers have let pass, with their old and new versions.
 pub(crate) type PassedRows = (BooleanArray, RecordBatch, RecordBatch);
+
+/// The transaction, while functions have it, and the rows that they must leave alone.
+pub(super) struct CallLoan {
+    loan: Option<<Session as RoutineHost>::Loan>,
+    pending: Arc<PendingSet>,
+    hashes: Vec<u128>,
+}
 
 impl ConstraintChecker {
     pub(super) fn triggers(&self) -> Option<&ActiveTriggers> {
@@ -64,7 +73,7 @@ impl ConstraintChecker {
         snapshot: &'a StatementSnapshot,
     ) -> BoxFuture<'a, Result<PassedRows, SqlError>> {
         Box::pin(async move {
-            if self.host.is_none() || gone.num_rows() == 0 || !self.catalog.has_triggers(table.id) {
+            if self.triggers().is_none() || gone.num_rows() == 0 || !self.catalog.has_triggers(table.id) {
                 return Ok(all_passed(gone, come));
             }
             // A conflict repeats the statement, and should do so before a trigger has taken values of a sequence.
@@ -77,7 +86,39 @@ impl ConstraintChecker {
 
     /// `None` if no trigger of the table can fire. Otherwise [`Self::reclaim_writes`] must follow.
     fn lend_writes(&mut self, table: &Table) -> Result<Option<WriteExecutor<'_>>, SqlError> {
-        let Some(host) = self.host.as_mut().filter(|_| self.catalog.has_triggers(table.id)) else { return Ok(None) };
+        if self.triggers().is_some() && self.catalog.has_triggers(table.id) {
+            self.host_with_writes()
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// Lets the functions that compute the new versions of `old` write, until [`Self::reclaim_from_calls`].
+    pub(super) fn lend_to_calls(&mut self, table: &Table, old: &RecordBatch) -> Result<Option<CallLoan>, SqlError> {
+        if !self.host.as_ref().is_some_and(|host| host.write_state().checker_calls_write) {
+            return Ok(None);
+        }
+        let hashes = hashes_of_rows(table, old)?;
+        let pending = Arc::new(PendingSet::new(hashes.clone()));
+        let Some(WriteExecutor { session, .. }) = self.host_with_writes()? else { return Ok(None) };
+        session.write_state_mut().pending = Some((table.id, Arc::clone(&pending)));
+        let loan = session.lend_transaction();
+        session.write_state_mut().pending = None;
+        Ok(Some(CallLoan { loan, pending, hashes }))
+    }
+
+    /// Fails if a function has changed one of the old rows.
+    pub(super) async fn reclaim_from_calls(&mut self, table: &Table, lent: Option<CallLoan>) -> Result<(), SqlError> {
+        let Some(CallLoan { loan, pending, hashes }) = lent else { return Ok(()) };
+        if let Some((host, loan)) = self.host.as_mut().zip(loan) {
+            host.reclaim_transaction(loan).await;
+        }
+        self.reclaim_writes()?;
+        pending.check_unchanged(table, &hashes)
+    }
+
+    fn host_with_writes(&mut self) -> Result<Option<WriteExecutor<'_>>, SqlError> {
+        let Some(host) = self.host.as_mut() else { return Ok(None) };
         let open = host.open_mut()?;
         *open.writes_mut() = Some(std::mem::replace(&mut self.writes, self.gateway.transactions.begin()));
         open.continue_after(self.command);

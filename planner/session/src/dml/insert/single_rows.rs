@@ -41,9 +41,11 @@ impl WriteExecutor<'_> {
             || self.compiled_code_reads(insert, maker, context)
     }
 
-    /// Whether a default, a check or a result clause needs its turn after each row, even if there is only one.
+    /// Whether a default, a check, DO UPDATE or a result clause needs its turn after each row, even if there is only one.
     pub(super) fn has_acting_clause(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
-        self.results_wait(insert, maker, context) || self.maker_writes(maker, context.catalog)
+        self.results_wait(insert, maker, context)
+            || self.maker_writes(maker, context.catalog)
+            || insert.update().is_some() && self.session.write_state().checker_calls_write
     }
 
     fn results_wait(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
@@ -79,6 +81,10 @@ impl WriteExecutor<'_> {
     pub(in crate::dml) fn constraints_write(&self, table: &Table, catalog: &StatementCatalog) -> bool {
         let writes = |text: &String| self.session.effects_of(RowCode::Expression(text), catalog) == CodeEffects::Writes;
         table.schema.columns.iter().filter_map(|column| column.default.as_ref()).chain(checks_of(table)).any(writes)
+    }
+
+    pub(in crate::dml) fn checks_write(&self, table: &Table, catalog: &StatementCatalog) -> bool {
+        checks_of(table).any(|text| self.session.effects_of(RowCode::Expression(text), catalog) == CodeEffects::Writes)
     }
 
     /// Lends the transaction to the functions that `compute` calls.
