@@ -93,74 +93,96 @@ const ISOLATIONS: Kind = Kind::Enum(&["read uncommitted", "read committed", "rep
 
 /// The parameters that have an effect, or tell a fact.
 static DEFINITIONS: &[Definition] = definitions! {
-    "application_name" = "", Kind::Text, true, "Sets the application name to be reported in statistics and logs.";
-    "array_nulls" = "on", Kind::Bool, false, "Enable input of NULL elements in arrays.";
-    "backslash_quote" = "safe_encoding", Kind::Enum(&["safe_encoding", "on", "off"]), false, "Sets whether \"\\'\" is allowed in string literals.";
-    "block_size" = "8192", Kind::Fixed, false, "Shows the size of a disk block.";
-    "bytea_output" = "hex", Kind::Enum(&["hex", "escape"]), false, "Sets the output format for bytea.";
-    "check_function_bodies" = "on", Kind::Bool, false, "Check routine bodies during CREATE FUNCTION and CREATE PROCEDURE.";
-    "client_encoding" = "UTF8", Kind::Encoding, true, "Sets the client's character set encoding.";
-    "client_min_messages" = "notice", LEVELS, false, "Sets the message levels that are sent to the client.";
-    "data_directory_mode" = "0700", Kind::Fixed, false, "Shows the mode of the data directory.";
-    "DateStyle" = "ISO, MDY", Kind::DateStyle, true, "Sets the display format for date and time values.";
-    "default_table_access_method" = "heap", Kind::Text, false, "Sets the default table access method for new tables.";
-    "default_transaction_isolation" = "read committed", ISOLATIONS, false, "Sets the transaction isolation level of each new transaction.";
-    "default_transaction_read_only" = "off", Kind::Bool, true, "Sets the default read-only status of new transactions.";
-    "extra_float_digits" = "1", integer(-15, 3, Unit::None), false, "Sets the number of digits displayed for floating-point values.";
-    "hot_standby" = "on", Kind::Fixed, false, "Allows connections and queries during recovery.";
-    "idle_in_transaction_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Sets the maximum allowed idle time between queries, when in a transaction.";
-    "idle_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Sets the maximum allowed idle time between queries, when not in a transaction.";
-    "in_hot_standby" = "off", Kind::Fixed, true, "Shows whether hot standby is currently active.";
-    "integer_datetimes" = "on", Kind::Fixed, true, "Shows whether datetimes are integer based.";
-    "IntervalStyle" = "postgres", Kind::Enum(IntervalStyle::NAMES), true, "Sets the display format for interval values.";
-    "lc_collate" = "C", Kind::Fixed, false, "Shows the collation order locale.";
-    "lc_ctype" = "C.UTF-8", Kind::Fixed, false, "Shows the character classification and case conversion locale.";
-    "lc_monetary" = "C", Kind::Text, false, "Sets the locale for formatting monetary amounts.";
-    "lc_numeric" = "C", Kind::Text, false, "Sets the locale for formatting numbers.";
-    "lc_time" = "C", Kind::Text, false, "Sets the locale for formatting date and time values.";
-    "listen_addresses" = "localhost", Kind::Fixed, false, "Sets the host name or IP address(es) to listen to.";
-    "lock_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Sets the maximum allowed duration of any wait for a lock.";
-    "log_min_duration_statement" = "-1", integer(-1, INTEGER_MAX, Unit::Ms), false, "Sets the minimum execution time above which all statements will be logged.";
-    "log_statement" = "none", Kind::Enum(&["none", "ddl", "mod", "all"]), false, "Sets the type of statements logged.";
-    "max_connections" = "1000", Kind::Fixed, false, "Sets the maximum number of concurrent connections.";
-    "max_identifier_length" = "63", Kind::Fixed, false, "Shows the maximum identifier length.";
-    "max_index_keys" = "32", Kind::Fixed, false, "Shows the maximum number of index keys.";
+    "application_name" = "", Kind::Text, true, "Name of the client program, for pg_stat_activity.";
+    "array_nulls" = "on", Kind::Bool, false, "Always on: an unquoted NULL in an array literal is a null element.";
+    "backslash_quote" = "safe_encoding", Kind::Enum(&["safe_encoding", "on", "off"]), false,
+        "Accepts \\' in an escape string; it cannot be turned off.";
+    "block_size" = "8192", Kind::Fixed, false, "Page size that tools expect; Meridian's files have no such pages.";
+    "bytea_output" = "hex", Kind::Enum(&["hex", "escape"]), false, "How bytea values are written as text.";
+    "check_function_bodies" = "on", Kind::Bool, false,
+        "If on, a routine's body is validated when the routine is created.";
+    "client_encoding" = "UTF8", Kind::Encoding, true, "Encoding of the text that this connection sends and receives.";
+    "client_min_messages" = "notice", LEVELS, false, "Least severity of the notices that the client gets.";
+    "data_directory_mode" = "0700", Kind::Fixed, false, "Permission bits that tools expect of a data directory.";
+    "DateStyle" = "ISO, MDY", Kind::DateStyle, true, "How dates are written, and the order of day and month in input.";
+    "default_table_access_method" = "heap", Kind::Text, false,
+        "Always heap, which stands for Meridian's only storage engine.";
+    "default_transaction_isolation" = "read committed", ISOLATIONS, false, "Isolation of transactions that name none.";
+    "default_transaction_read_only" = "off", Kind::Bool, true,
+        "If on, transactions cannot write unless they say READ WRITE.";
+    "extra_float_digits" = "1", integer(-15, 3, Unit::None), false,
+        "Above 0, floats are written in their shortest exact form; otherwise they are rounded.";
+    "hot_standby" = "on", Kind::Fixed, false, "Constant for tools that look for PostgreSQL's standbys.";
+    "idle_in_transaction_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
+        "Ends a connection whose open transaction gets no statement for this long; 0 for no limit.";
+    "idle_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
+        "Ends a connection that is idle outside of a transaction for this long; 0 for no limit.";
+    "in_hot_standby" = "off", Kind::Fixed, true, "Always off: every access node takes writes.";
+    "integer_datetimes" = "on", Kind::Fixed, true, "Always on: times are counted in whole microseconds.";
+    "IntervalStyle" = "postgres", Kind::Enum(IntervalStyle::NAMES), true, "How intervals are written as text.";
+    "lc_collate" = "C", Kind::Fixed, false, "Always C: strings sort by their bytes.";
+    "lc_ctype" = "C.UTF-8", Kind::Fixed, false, "Always C.UTF-8: letters and their cases are those of Unicode.";
+    "lc_monetary" = "C", Kind::Text, false, "Locale of currency signs; only C and POSIX.";
+    "lc_numeric" = "C", Kind::Text, false, "Locale of decimal points and group separators; only C and POSIX.";
+    "lc_time" = "C", Kind::Text, false, "Locale of the names of days and months; only C, POSIX and English ones.";
+    "listen_addresses" = "localhost", Kind::Fixed, false, "IP address at which this connection reached the node.";
+    "lock_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
+        "Fails a statement that waits this long for one lock; 0 for no limit.";
+    "log_min_duration_statement" = "-1", integer(-1, INTEGER_MAX, Unit::Ms), false,
+        "Logs each statement that takes at least this long; -1 logs none.";
+    "log_statement" = "none", Kind::Enum(&["none", "ddl", "mod", "all"]), false,
+        "Which statements the node writes to its log.";
+    "max_connections" = "1000", Kind::Fixed, false, "Number of SQL connections that this access node takes.";
+    "max_identifier_length" = "63", Kind::Fixed, false, "Bytes after which a name is cut.";
+    "max_index_keys" = "32", Kind::Fixed, false, "Number of columns that drivers expect an index to hold at most.";
     "meridian.enable_change_pushdown" = "on", Kind::Bool, false, "Enables UPDATE and DELETE on data nodes, whose rows do not pass through the access node.";
     "meridian.enable_join_pushdown" = "on", Kind::Bool, false, "Enables joins on data nodes, and scans that are pruned by the other side of a join.";
-    "meridian.enable_leaves" = "on", Kind::Bool, false, "Enables answers from metadata, series directories and ends of series instead of scans of all rows, and whole rows instead of an aggregate per column.";
-    "meridian.enable_plan_cache" = "on", Kind::Bool, false, "Enables plans that are kept from one statement to the next.";
+    "meridian.enable_leaves" = "on", Kind::Bool, false,
+        "Enables the scan strategies that answer from metadata, series directories and the ends of series.";
+    "meridian.enable_plan_cache" = "on", Kind::Bool, false, "Enables cached plans, which later statements reuse.";
     "meridian.time_zone_rules" = "", Kind::Fixed, false, "Shows the release of the time zone rules of this access node.";
     "meridian.role_memory" = "0", integer(0, INTEGER_MAX, Unit::KiB), false, "Limits the memory of a role's statements on each access node; 0 for no limit of its own.";
     "meridian.show_table_options" = "on", Kind::Bool, false, "Shows the definition of a hypertable in pg_class.reloptions, from which pg_dump writes it.";
-    "password_encryption" = "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"]), false, "Chooses the algorithm for encrypting passwords.";
-    "port" = "5433", Kind::Fixed, false, "Sets the TCP port the server listens on.";
-    "role" = "none", Kind::Fixed, false, "Sets the current role.";
+    "password_encryption" = "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"]), false,
+        "How new passwords are hashed; md5 is rejected.";
+    "port" = "5433", Kind::Fixed, false, "Port of this access node for PostgreSQL's protocol.";
+    "role" = "none", Kind::Fixed, false, "Role whose privileges hold, as chosen by SET ROLE.";
     "row_security" = "on", Kind::Bool, false, "Applies row-level security. If off, a statement that policies would restrict fails.";
     "scram_iterations" = "4096", integer(4096, 1_000_000, Unit::None), false, "Sets the number of hash rounds for new passwords.";
-    "search_path" = "\"$user\", public", Kind::Text, false, "Sets the schema search order for names that are not schema-qualified.";
-    "server_encoding" = "UTF8", Kind::Fixed, true, "Shows the server (database) character set encoding.";
-    "server_version" = "15.13", Kind::Fixed, true, "Shows the server version.";
-    "server_version_num" = "150013", Kind::Fixed, false, "Shows the server version as an integer.";
-    "session_authorization" = "", Kind::Fixed, true, "Sets the session user name.";
-    "is_superuser" = "on", Kind::Fixed, true, "Shows whether the current user is a superuser.";
-    "session_replication_role" = "origin", Kind::Enum(&["origin", "replica", "local"]), false, "Sets the session's behavior for triggers and rewrite rules.";
-    "shared_preload_libraries" = "timescaledb", Kind::Fixed, false, "Lists shared libraries to preload into server.";
-    "ssl" = "off", Kind::Fixed, false, "Enables SSL connections.";
-    "standard_conforming_strings" = "on", Kind::Enum(&["on"]), true, "Causes '...' strings to treat backslashes literally.";
-    "statement_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Sets the maximum allowed duration of any statement.";
-    "tcp_keepalives_count" = "0", integer(0, INTEGER_MAX, Unit::None), false, "Maximum number of TCP keepalive retransmits.";
-    "tcp_keepalives_idle" = "0", integer(0, INTEGER_MAX, Unit::S), false, "Time between issuing TCP keepalives.";
-    "tcp_keepalives_interval" = "0", integer(0, INTEGER_MAX, Unit::S), false, "Time between TCP keepalive retransmits.";
-    "tcp_user_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "TCP user timeout.";
-    "timescaledb.hypertable_replication_factor_default" = "1", integer(1, 65_536, Unit::None), false, "Sets the number of copies of each chunk of a new hypertable.";
-    "TimeZone" = "UTC", Kind::TimeZone, true, "Sets the time zone for displaying and interpreting time stamps.";
-    "transaction_isolation" = "read committed", ISOLATIONS, false, "Sets the current transaction's isolation level.";
+    "search_path" = "\"$user\", public", Kind::Text, false,
+        "Schemas in which an unqualified name is looked up, in order.";
+    "server_encoding" = "UTF8", Kind::Fixed, true, "Always UTF8: the encoding of all stored text.";
+    "server_version" = "15.13", Kind::Fixed, true, "PostgreSQL release whose SQL and catalogs clients may assume.";
+    "server_version_num" = "150013", Kind::Fixed, false, "The same release as a number.";
+    "session_authorization" = "", Kind::Fixed, true, "Role that the session runs as before any SET ROLE.";
+    "is_superuser" = "on", Kind::Fixed, true, "On if the current role passes all privilege checks.";
+    "session_replication_role" = "origin", Kind::Enum(&["origin", "replica", "local"]), false,
+        "With replica, a superuser's writes fire no triggers.";
+    "shared_preload_libraries" = "timescaledb", Kind::Fixed, false, "Always timescaledb, which programs look for here.";
+    "ssl" = "off", Kind::Fixed, false, "On if this access node offers TLS.";
+    "standard_conforming_strings" = "on", Kind::Enum(&["on"]), true,
+        "Always on: a backslash is special only in an escape string.";
+    "statement_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
+        "Cancels a statement that runs this long; 0 for no limit.";
+    "tcp_keepalives_count" = "0", integer(0, INTEGER_MAX, Unit::None), false,
+        "Unanswered keepalive probes after which the connection is closed.";
+    "tcp_keepalives_idle" = "0", integer(0, INTEGER_MAX, Unit::S), false,
+        "Silence after which the node probes the client.";
+    "tcp_keepalives_interval" = "0", integer(0, INTEGER_MAX, Unit::S), false,
+        "Pause between two probes of a silent client.";
+    "tcp_user_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
+        "Closes the connection if sent data stays unacknowledged for this long.";
+    "timescaledb.hypertable_replication_factor_default" = "1", integer(1, 65_536, Unit::None), false,
+        "Number of replicas of each chunk of a new hypertable.";
+    "TimeZone" = "UTC", Kind::TimeZone, true,
+        "Zone in which timestamptz values are written, and read if they name none.";
+    "transaction_isolation" = "read committed", ISOLATIONS, false, "Isolation of the open transaction.";
     "transaction_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Limits the duration of a transaction in PostgreSQL 17; here only 0.";
-    "transaction_read_only" = "off", Kind::Bool, false, "Sets the current transaction's read-only status.";
-    "autovacuum" = "off", Kind::Fixed, false, "Starts the autovacuum subprocess; segments are compacted instead.";
-    "shared_buffers" = "16384", Kind::Fixed, false, "Sets the number of shared memory buffers; caches are those of data nodes.";
-    "track_activities" = "on", Kind::Fixed, false, "Collects information about executing commands.";
-    "wal_level" = "replica", Kind::Fixed, false, "Sets the level of information written to the WAL.";
+    "transaction_read_only" = "off", Kind::Bool, false, "If on, the open transaction cannot write.";
+    "autovacuum" = "off", Kind::Fixed, false, "Always off: data nodes compact segments by themselves.";
+    "shared_buffers" = "16384", Kind::Fixed, false, "Constant for tools; the caches are those of the data nodes.";
+    "track_activities" = "on", Kind::Fixed, false, "Always on: pg_stat_activity has each session's statement.";
+    "wal_level" = "replica", Kind::Fixed, false, "Constant for tools; there is no logical decoding.";
     "deadlock_timeout" = "1s", Kind::Fixed, false,
         "Shows the wait for a lock after which deadlocks are searched.";
     "timescaledb.license" = "timescale", Kind::Fixed, false,

@@ -3,82 +3,115 @@
 use super::{Definition, INTEGER_MAX, Kind, Unit, integer};
 
 pub(super) static INERT: &[Definition] = definitions! {
-    "backtrace_functions" = "", Kind::Text, false, "Log backtrace for errors in these functions.";
-    "constraint_exclusion" = "partition", Kind::Enum(&["partition", "on", "off"]), false, "Enables the planner to use constraints to optimize queries.";
-    "cpu_index_tuple_cost" = "0.005", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of an index entry.";
-    "cpu_operator_cost" = "0.0025", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of an operator.";
-    "cpu_tuple_cost" = "0.01", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a row.";
-    "cursor_tuple_fraction" = "0.1", Kind::Real { min: 0.0, max: 1.0 }, false, "Sets the planner's estimate of the fraction of a cursor's rows that will be retrieved.";
-    "default_statistics_target" = "100", integer(1, 10_000, Unit::None), false, "Sets the default statistics target.";
-    "default_tablespace" = "", Kind::Text, false, "Sets the default tablespace to create tables and indexes in.";
-    "default_text_search_config" = "pg_catalog.english", Kind::Text, false, "Sets default text search configuration.";
+    "backtrace_functions" = "", Kind::Text, false, "PostgreSQL's C functions whose errors get a stack trace.";
+    "constraint_exclusion" = "partition", Kind::Enum(&["partition", "on", "off"]), false,
+        "PostgreSQL's pruning by CHECK constraints; chunks are always pruned.";
+    "cpu_index_tuple_cost" = "0.005", Kind::Real { min: 0.0, max: f64::MAX }, false,
+        "Weight of an index entry in PostgreSQL's cost model.";
+    "cpu_operator_cost" = "0.0025", Kind::Real { min: 0.0, max: f64::MAX }, false,
+        "Weight of an operator call in PostgreSQL's cost model.";
+    "cpu_tuple_cost" = "0.01", Kind::Real { min: 0.0, max: f64::MAX }, false,
+        "Weight of a row in PostgreSQL's cost model.";
+    "cursor_tuple_fraction" = "0.1", Kind::Real { min: 0.0, max: 1.0 }, false,
+        "Share of a cursor's result that PostgreSQL optimizes for.";
+    "default_statistics_target" = "100", integer(1, 10_000, Unit::None), false,
+        "Detail of the column statistics that PostgreSQL's ANALYZE collects.";
+    "default_tablespace" = "", Kind::Text, false,
+        "Where PostgreSQL would store a new table; the meta group places chunks.";
+    "default_text_search_config" = "pg_catalog.english", Kind::Text, false,
+        "Language of text search, which Meridian lacks.";
     "default_toast_compression" = "pglz", Kind::Enum(&["pglz", "lz4"]), false,
-        "Sets the compression method of long values.";
-    "default_transaction_deferrable" = "off", Kind::Bool, false, "Sets the default deferrable status of new transactions.";
-    "effective_cache_size" = "4194304", integer(1, INTEGER_MAX, Unit::None), false, "Sets the planner's assumption about the total size of the data caches.";
+        "Codec for PostgreSQL's oversized values; segments choose their own.";
+    "default_transaction_deferrable" = "off", Kind::Bool, false,
+        "DEFERRABLE for new transactions, which matters only for SERIALIZABLE.";
+    "effective_cache_size" = "4194304", integer(1, INTEGER_MAX, Unit::None), false,
+        "Cache size in PostgreSQL's cost model.";
     "effective_io_concurrency" = "1", integer(0, 1000, Unit::None), false, "Number of requests that the disk can take at a time.";
-    "enable_async_append" = "on", Kind::Bool, false,
-        "Enables the planner's use of asynchronous append plans.";
-    "enable_bitmapscan" = "on", Kind::Bool, false, "Enables the planner's use of bitmap-scan plans.";
-    "enable_gathermerge" = "on", Kind::Bool, false, "Enables the planner's use of gather merge plans.";
-    "enable_hashagg" = "on", Kind::Bool, false, "Enables the planner's use of hashed aggregation plans.";
-    "enable_hashjoin" = "on", Kind::Bool, false, "Enables the planner's use of hash join plans.";
-    "enable_incremental_sort" = "on", Kind::Bool, false, "Enables the planner's use of incremental sort steps.";
-    "enable_indexonlyscan" = "on", Kind::Bool, false, "Enables the planner's use of index-only-scan plans.";
-    "enable_indexscan" = "on", Kind::Bool, false, "Enables the planner's use of index-scan plans.";
-    "enable_material" = "on", Kind::Bool, false, "Enables the planner's use of materialization.";
-    "enable_memoize" = "on", Kind::Bool, false, "Enables the planner's use of memoization.";
-    "enable_mergejoin" = "on", Kind::Bool, false, "Enables the planner's use of merge join plans.";
-    "enable_nestloop" = "on", Kind::Bool, false, "Enables the planner's use of nested-loop join plans.";
-    "enable_parallel_append" = "on", Kind::Bool, false, "Enables the planner's use of parallel append plans.";
-    "enable_parallel_hash" = "on", Kind::Bool, false, "Enables the planner's use of parallel hash plans.";
-    "enable_partition_pruning" = "on", Kind::Bool, false, "Enables partition pruning; chunks are always pruned.";
-    "enable_partitionwise_aggregate" = "off", Kind::Bool, false, "Enables partitionwise aggregation and grouping.";
-    "enable_partitionwise_join" = "off", Kind::Bool, false, "Enables partitionwise join.";
-    "enable_seqscan" = "on", Kind::Bool, false, "Enables the planner's use of sequential-scan plans.";
-    "enable_sort" = "on", Kind::Bool, false, "Enables the planner's use of explicit sort steps.";
-    "enable_tidscan" = "on", Kind::Bool, false, "Enables the planner's use of TID scan plans.";
-    "escape_string_warning" = "on", Kind::Bool, false, "Warn about backslash escapes in ordinary string literals.";
-    "force_parallel_mode" = "off", Kind::Enum(&["off", "on", "regress"]), false, "Forces use of parallel query facilities.";
-    "from_collapse_limit" = "8", integer(1, INTEGER_MAX, Unit::None), false, "Sets the FROM-list size beyond which subqueries are not collapsed.";
-    "geqo" = "on", Kind::Bool, false, "Enables genetic query optimization.";
-    "geqo_threshold" = "12", integer(2, INTEGER_MAX, Unit::None), false, "Sets the number of FROM items beyond which GEQO is used.";
-    "hash_mem_multiplier" = "2", Kind::Real { min: 1.0, max: 1000.0 }, false, "Multiple of work_mem to use for hash tables.";
-    "jit" = "off", Kind::Bool, false, "Allow JIT compilation.";
+    "enable_async_append" = "on", Kind::Bool, false, "PostgreSQL's planner switch for concurrent foreign scans.";
+    "enable_bitmapscan" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Bitmap Heap Scan.";
+    "enable_gathermerge" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Gather Merge.";
+    "enable_hashagg" = "on", Kind::Bool, false, "PostgreSQL's planner switch for HashAggregate.";
+    "enable_hashjoin" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Hash Join.";
+    "enable_incremental_sort" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Incremental Sort.";
+    "enable_indexonlyscan" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Index Only Scan.";
+    "enable_indexscan" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Index Scan.";
+    "enable_material" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Materialize.";
+    "enable_memoize" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Memoize.";
+    "enable_mergejoin" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Merge Join.";
+    "enable_nestloop" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Nested Loop.";
+    "enable_parallel_append" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Parallel Append.";
+    "enable_parallel_hash" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Parallel Hash.";
+    "enable_partition_pruning" = "on", Kind::Bool, false,
+        "PostgreSQL's planner switch for skipping partitions; chunks are always pruned.";
+    "enable_partitionwise_aggregate" = "off", Kind::Bool, false,
+        "PostgreSQL's planner switch for grouping each partition by itself.";
+    "enable_partitionwise_join" = "off", Kind::Bool, false,
+        "PostgreSQL's planner switch for joining matching partitions.";
+    "enable_seqscan" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Seq Scan.";
+    "enable_sort" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Sort.";
+    "enable_tidscan" = "on", Kind::Bool, false, "PostgreSQL's planner switch for Tid Scan.";
+    "escape_string_warning" = "on", Kind::Bool, false,
+        "A warning that applies only without standard_conforming_strings.";
+    "force_parallel_mode" = "off", Kind::Enum(&["off", "on", "regress"]), false,
+        "PostgreSQL's switch for testing parallel plans.";
+    "from_collapse_limit" = "8", integer(1, INTEGER_MAX, Unit::None), false,
+        "Most relations that PostgreSQL merges from subqueries into one join problem.";
+    "geqo" = "on", Kind::Bool, false, "PostgreSQL's randomized search for a join order.";
+    "geqo_threshold" = "12", integer(2, INTEGER_MAX, Unit::None), false,
+        "Number of relations from which PostgreSQL uses that search.";
+    "hash_mem_multiplier" = "2", Kind::Real { min: 1.0, max: 1000.0 }, false,
+        "Factor on work_mem for PostgreSQL's hash tables.";
+    "jit" = "off", Kind::Bool, false, "PostgreSQL's compilation of expressions to machine code.";
     "jit_above_cost" = "100000", Kind::Real { min: -1.0, max: f64::MAX }, false,
         "Sets the cost from which a query is compiled.";
     "jit_inline_above_cost" = "500000", Kind::Real { min: -1.0, max: f64::MAX }, false,
         "Sets the cost from which compiled functions are inlined.";
     "jit_optimize_above_cost" = "500000", Kind::Real { min: -1.0, max: f64::MAX }, false,
         "Sets the cost from which compiled code is optimized.";
-    "join_collapse_limit" = "8", integer(1, INTEGER_MAX, Unit::None), false, "Sets the FROM-list size beyond which JOIN constructs are not flattened.";
-    "lc_messages" = "C", Kind::Text, false, "Sets the language in which messages are displayed.";
+    "join_collapse_limit" = "8", integer(1, INTEGER_MAX, Unit::None), false,
+        "Most relations whose written join order PostgreSQL changes.";
+    "lc_messages" = "C", Kind::Text, false, "Language of errors; Meridian's are English.";
     "maintenance_io_concurrency" = "10", integer(0, 1000, Unit::None), false,
         "Number of requests that maintenance gives the disk at a time.";
-    "maintenance_work_mem" = "65536", integer(1024, INTEGER_MAX, Unit::KiB), false, "Sets the maximum memory to be used for maintenance operations.";
-    "max_parallel_maintenance_workers" = "2", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel processes per maintenance operation.";
-    "max_parallel_workers" = "8", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel workers at a time.";
-    "max_parallel_workers_per_gather" = "2", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel processes per executor node.";
+    "maintenance_work_mem" = "65536", integer(1024, INTEGER_MAX, Unit::KiB), false,
+        "Memory for PostgreSQL's VACUUM and index builds.";
+    "max_parallel_maintenance_workers" = "2", integer(0, 1024, Unit::None), false,
+        "Processes for one index build in PostgreSQL.";
+    "max_parallel_workers" = "8", integer(0, 1024, Unit::None), false,
+        "Processes for all parallel plans in PostgreSQL.";
+    "max_parallel_workers_per_gather" = "2", integer(0, 1024, Unit::None), false,
+        "Processes for one parallel plan in PostgreSQL.";
     "min_parallel_index_scan_size" = "512", integer(0, INTEGER_MAX, Unit::KiB), false,
         "Sets the size from which an index is scanned in parallel.";
     "min_parallel_table_scan_size" = "8192", integer(0, INTEGER_MAX, Unit::KiB), false,
         "Sets the size from which a table is scanned in parallel.";
     "parallel_leader_participation" = "on", Kind::Bool, false,
         "Lets the leader of a parallel plan run parts of it.";
-    "parallel_setup_cost" = "1000", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of starting workers.";
-    "parallel_tuple_cost" = "0.1", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of handing a row to the leader.";
-    "plan_cache_mode" = "auto", Kind::Enum(&["auto", "force_generic_plan", "force_custom_plan"]), false, "Controls the planner's selection of custom or generic plan.";
-    "quote_all_identifiers" = "off", Kind::Bool, false, "When generating SQL fragments, quote all identifiers.";
-    "random_page_cost" = "4", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a nonsequentially fetched disk page.";
-    "seq_page_cost" = "1", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a sequentially fetched disk page.";
-    "synchronize_seqscans" = "on", Kind::Bool, false, "Enable synchronized sequential scans.";
-    "synchronous_commit" = "on", Kind::Enum(&["on", "off", "local", "remote_write", "remote_apply"]), false, "Sets the current transaction's synchronization level.";
-    "temp_buffers" = "1024", integer(100, INTEGER_MAX, Unit::None), false, "Sets the maximum number of temporary buffers used by each session.";
-    "temp_tablespaces" = "", Kind::Text, false,
-        "Sets the tablespaces of temporary tables and files.";
+    "parallel_setup_cost" = "1000", Kind::Real { min: 0.0, max: f64::MAX }, false,
+        "Weight of starting a parallel plan in PostgreSQL's cost model.";
+    "parallel_tuple_cost" = "0.1", Kind::Real { min: 0.0, max: f64::MAX }, false,
+        "Weight of a row that passes between processes in PostgreSQL's cost model.";
+    "plan_cache_mode" = "auto", Kind::Enum(&["auto", "force_generic_plan", "force_custom_plan"]), false,
+        "When PostgreSQL reuses a plan; see meridian.enable_plan_cache.";
+    "quote_all_identifiers" = "off", Kind::Bool, false,
+        "Asks PostgreSQL to quote every name in the definitions that it prints.";
+    "random_page_cost" = "4", Kind::Real { min: 0.0, max: f64::MAX }, false,
+        "Weight of a random read in PostgreSQL's cost model.";
+    "seq_page_cost" = "1", Kind::Real { min: 0.0, max: f64::MAX }, false,
+        "Weight of a sequential read in PostgreSQL's cost model.";
+    "synchronize_seqscans" = "on", Kind::Bool, false,
+        "Lets PostgreSQL's concurrent scans of a table share their reads.";
+    "synchronous_commit" = "on", Kind::Enum(&["on", "off", "local", "remote_write", "remote_apply"]), false,
+        "What COMMIT waits for in PostgreSQL; here always for all in-sync replicas.";
+    "temp_buffers" = "1024", integer(100, INTEGER_MAX, Unit::None), false,
+        "Cache of a PostgreSQL session for its temporary tables.";
+    "temp_tablespaces" = "", Kind::Text, false, "Where PostgreSQL would store temporary data.";
     "transaction_deferrable" = "off", Kind::Bool, false, "Whether to defer a read-only serializable transaction.";
-    "vacuum_cost_delay" = "0", Kind::Real { min: 0.0, max: 100.0 }, false, "Vacuum cost delay in milliseconds.";
-    "work_mem" = "4096", integer(64, INTEGER_MAX, Unit::KiB), false, "Sets the maximum memory to be used for query workspaces.";
-    "xmlbinary" = "base64", Kind::Enum(&["base64", "hex"]), false, "Sets how binary values are to be encoded in XML.";
-    "xmloption" = "content", Kind::Enum(&["content", "document"]), false, "Sets whether XML data is to be considered as documents or content fragments.";
+    "vacuum_cost_delay" = "0", Kind::Real { min: 0.0, max: 100.0 }, false, "Pause that throttles PostgreSQL's VACUUM.";
+    "work_mem" = "4096", integer(64, INTEGER_MAX, Unit::KiB), false,
+        "Memory for one sort or hash table in PostgreSQL; statements share a pool here.";
+    "xmlbinary" = "base64", Kind::Enum(&["base64", "hex"]), false,
+        "Encoding of bytea within XML, which Meridian lacks.";
+    "xmloption" = "content", Kind::Enum(&["content", "document"]), false,
+        "Default form of XML input, which Meridian lacks.";
 };
