@@ -33,7 +33,8 @@ impl OutputQuery {
     }
 
     /// WHERE, if it calls a volatile routine and its rows go straight to the select list. A subquery of that list would
-    /// run for the excluded rows too. For a reader that `stops_early`, any side effect counts, and the sort comes first.
+    /// run for the excluded rows too. For a reader that `stops_early`, any side effect counts, and a sort by
+    /// columns comes first.
     fn late_condition(&self, stops_early: bool) -> Option<&Expr> {
         let query = &self.query;
         let condition = query.condition.as_ref()?;
@@ -45,7 +46,7 @@ impl OutputQuery {
             && query.windows.is_empty()
             && query.sets.is_empty()
             && query.distinct.is_none()
-            && (query.order.is_empty() || stops_early)
+            && query.order.iter().all(|order| stops_early && is_column(&query.targets[order.by]))
             && [&query.having, &query.qualify, &query.offset, &query.limit].iter().all(|clause| clause.is_none())
             && !query.targets.iter().any(|value| value.any(&mut |part, _| matches!(part.node, Node::Subquery(..))));
         is_direct.then_some(condition)
@@ -54,30 +55,32 @@ impl OutputQuery {
     /// Takes out the values and conditions with side effects. `None` if each is needed to sort, group or count rows.
     #[must_use]
     pub fn split_late_values(&self) -> Option<LateValues> {
-        self.split(self.late_condition(false))
+        self.split(self.late_condition(false), false)
     }
 
     /// Like [`Self::split_late_values`], for a reader that may leave the last rows unread.
     #[must_use]
     pub fn split_for_first_rows(&self) -> Option<LateValues> {
-        self.split(self.late_condition(true))
+        self.split(self.late_condition(true), true)
     }
 
     /// Like [`Self::split_late_values`], but leaves all of WHERE in the source.
     pub(crate) fn split_late_targets(&self) -> Option<LateValues> {
-        self.split(None)
+        self.split(None, false)
     }
 
-    fn split(&self, late_condition: Option<&Expr>) -> Option<LateValues> {
+    /// `has_results`: the external values are a client's, and not only the columns of an old row.
+    fn split(&self, late_condition: Option<&Expr>, has_results: bool) -> Option<LateValues> {
         let query = &self.query;
         let keys = query.groups.as_ref().map_or(&[][..], |groups| &groups.keys);
         let terms = late_condition.into_iter().flat_map(Expr::terms).cloned();
         let (late_terms, early_terms): (Vec<_>, Vec<_>) =
             terms.partition(|term| term.volatility() == Volatility::Effects);
         let is_late = |position: &usize| {
-            // A row that a late condition excludes must raise no error. External columns are those of the old row.
+            // A row that a late condition excludes must raise no error.
             let target = &query.targets[*position];
-            (!late_terms.is_empty() && self.uses[*position] != ColumnUse::External
+            (!late_terms.is_empty()
+                && (self.uses[*position] != ColumnUse::External || has_results && !is_column(target))
                 || target.volatility() == Volatility::Effects && !keys.contains(target))
                 && query.order.iter().all(|order| order.by != *position)
         };
@@ -131,6 +134,10 @@ pub fn add_volatile_routines(value: &Expr, names: &mut Vec<String>) {
         }
         false
     });
+}
+
+fn is_column(value: &Expr) -> bool {
+    matches!(value.node, Node::Column(_))
 }
 
 fn conjunction(mut terms: Vec<Expr>) -> Option<Expr> {

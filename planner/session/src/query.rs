@@ -39,8 +39,8 @@ use meridian_planner_syntax::statement::{Query, Statement};
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
-use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SYNTAX_ERROR};
+use meridian_proto::{SqlType, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -476,12 +476,22 @@ impl Session {
 
     /// All rows of a query that the gateway asks for itself. No policy hides any.
     pub(crate) async fn rows_of(&mut self, text: &str, cancel: &CancellationToken) -> Result<RecordBatch, SqlError> {
+        self.rows_of_guarded(text, None, cancel).await
+    }
+
+    /// Like [`Self::rows_of`], for a query whose functions must leave the rows of a table alone.
+    pub(crate) async fn rows_of_guarded(
+        &mut self,
+        text: &str,
+        guarded: Option<TableId>,
+        cancel: &CancellationToken,
+    ) -> Result<RecordBatch, SqlError> {
         let catalog = self.catalog_now(cancel).await?.without_policies();
         let query = parse_query_text(text)?;
         let PlannedQuery { plan, .. } = self.plan_by(&catalog, self.environment(), &query, &[], cancel).await?;
         self.check_unclaimed(&catalog.view)?;
         let schema = plan.schema();
-        Ok(collect(self.start_plan(plan, None, cancel).await?, &schema, &self.gateway).await?.0)
+        Ok(collect(self.start_plan(plan, guarded, cancel).await?, &schema, &self.gateway).await?.0)
     }
 }
 

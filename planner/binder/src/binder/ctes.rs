@@ -41,7 +41,9 @@ impl Binder<'_> {
                 self.level().later_ctes = unbound.iter().map(|cte| name_of(cte)).collect();
             }
             self.level().recursion = recursive.then(|| Recursion { name: name_of(written), columns: None, uses: 0 });
+            let is_source = self.statement.as_mut().is_some_and(|state| std::mem::take(&mut state.binds_insert_source));
             let bound = self.cte(written, are_shared);
+            self.statement.iter_mut().for_each(|state| state.binds_insert_source = is_source);
             self.level().recursion = None;
             bound?;
         }

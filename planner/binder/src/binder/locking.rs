@@ -47,6 +47,8 @@ impl Binder<'_> {
         if is_correlated && self.nesting.subqueries == 0 {
             return Err(not_allowed("a reference to an outer query"));
         }
+        let is_source = self.state().binds_insert_source && self.nesting.subqueries == 0;
+        let literals = if is_source { take_untyped_values(&mut query) } else { Vec::new() };
         self.settle(&mut query, &|_| None)?;
         let locks = std::mem::take(&mut query.locks);
         let wait = locks.iter().map(|lock| lock.wait).max().unwrap_or(RowWait::Wait);
@@ -60,10 +62,7 @@ impl Binder<'_> {
             return Err(not_allowed("a set-returning function or an outer LATERAL join in a correlated subquery"));
         }
         let window = if wait == RowWait::Skip && !is_correlated { take_window(&mut query) } else { None };
-        let mut calls = None;
-        if self.state().binds_insert_source && wait != RowWait::Skip && !is_correlated {
-            calls = take_routine_calls(&mut query);
-        }
+        let calls = (is_source && wait != RowWait::Skip).then(|| take_routine_calls(&mut query)).flatten();
         let columns = query.columns();
         let mut relations = std::mem::take(&mut query.relations);
         let mut lock = BoundLock {
@@ -97,6 +96,7 @@ impl Binder<'_> {
             values.into_iter().for_each(|(position, value)| reader.targets[position] = value);
             reader.volatility = volatility;
         }
+        literals.into_iter().for_each(|(position, value)| reader.targets[position] = value);
         Ok(reader)
     }
 
@@ -168,6 +168,15 @@ pub(super) fn take_lateral_locks(query: &mut Query) {
             query.locks.push(RowLock { relation, is_shared: inner.iter().all(|lock| lock.is_shared), wait });
         }
     }
+}
+
+/// Takes out the literals and parameters that get their types from the columns of an INSERT.
+fn take_untyped_values(query: &mut Query) -> Vec<(usize, Expr)> {
+    let untyped = query.targets.iter_mut().enumerate().filter(|(_, target)| {
+        target.of == Type::Unknown && matches!(target.node, Node::Literal(_) | Node::Parameter(_))
+    });
+    let constant = || Expr::new(Node::Constant(true.into()), Type::Bool);
+    untyped.map(|(position, target)| (position, std::mem::replace(target, constant()))).collect()
 }
 
 /// A lock reads all its rows at once. The routines of its select list must see the rows that an INSERT has stored so

@@ -31,7 +31,7 @@ pub(super) struct StatementState<'a> {
     pub reads_target: bool,
     /// Whether the RETURNING at hand is that of an INSERT.
     pub binds_insert_returning: bool,
-    /// Whether the query at hand is part of the source of an INSERT.
+    /// Whether the query at hand is part of the source of an INSERT, outside of its CTEs.
     pub binds_insert_source: bool,
 }
 

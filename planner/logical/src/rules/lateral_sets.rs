@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchemaRef, NullHandling, Result, ScalarValue, TableReference};
 use datafusion::logical_expr::{EmptyRelation, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, SubqueryAlias};
 use datafusion::optimizer::AnalyzerRule;
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_planner_syntax::output_names::HIDDEN;
 
+use super::decorrelate::filter_early;
 use super::effects::is_reading;
 
 #[derive(Debug)]
@@ -22,14 +23,23 @@ impl AnalyzerRule for LateralSets {
     }
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_nested(|plan| match plan {
-            LogicalPlan::Join(join) => match without_join(&join)? {
-                Some(plan) => Ok(Transformed::yes(plan)),
-                None => Ok(Transformed::no(LogicalPlan::Join(join))),
-            },
-            plan => Ok(Transformed::no(plan)),
-        })
-        .data()
+        let search = plan.apply_nested(|node| match node {
+            LogicalPlan::Join(join) if is_lateral(&join.right) => Ok(TreeNodeRecursion::Stop),
+            _ => Ok(TreeNodeRecursion::Continue),
+        })?;
+        if search != TreeNodeRecursion::Stop {
+            return Ok(plan);
+        }
+        // A condition with a subquery can pass the join, but not the select lists that replace it.
+        filter_early(plan)?
+            .transform_up_nested(|plan| match plan {
+                LogicalPlan::Join(join) => match without_join(&join)? {
+                    Some(plan) => Ok(Transformed::yes(plan)),
+                    None => Ok(Transformed::no(LogicalPlan::Join(join))),
+                },
+                plan => Ok(Transformed::no(plan)),
+            })
+            .data()
     }
 }
 

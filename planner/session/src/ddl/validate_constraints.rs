@@ -98,7 +98,8 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<Option<String>, SqlError> {
         self.session.store_columns(table.id, cancel).await?;
-        let (row, format) = (self.session.rows_of(&format!("{query} LIMIT 1"), cancel).await?, self.session.format());
+        let row = self.session.rows_of_guarded(&format!("{query} LIMIT 1"), Some(table.id), cancel).await?;
+        let format = self.session.format();
         let values = row.schema_ref().fields().iter().zip(row.columns());
         let texts = values.map(|(field, values)| {
             SqlType::of_field(field)

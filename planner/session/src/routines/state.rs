@@ -13,8 +13,8 @@ use meridian_planner_physical::source::FragmentSource;
 use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::has_write;
-use meridian_proto::NodeId;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, STATEMENT_TOO_COMPLEX};
+use meridian_proto::{NodeId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
@@ -131,6 +131,11 @@ impl SessionHost {
 }
 
 impl Code {
+    /// Whether an enclosing statement is about to replace rows of a table.
+    pub(crate) fn is_changing(&self, table: TableId) -> bool {
+        self.level.pending.iter().any(|(changed, _)| *changed == table)
+    }
+
     pub(crate) fn new(gateway: &Arc<GatewayContext>, cursors: &Cursors) -> Self {
         let host = SessionHost {
             gateway: Arc::clone(gateway),

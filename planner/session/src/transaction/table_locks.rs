@@ -19,7 +19,7 @@ use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::sqlstate::{
     CANNOT_CONNECT_NOW, INSUFFICIENT_PRIVILEGE, INVALID_SCHEMA_NAME, LOCK_NOT_AVAILABLE, NO_ACTIVE_SQL_TRANSACTION,
-    WRONG_OBJECT_TYPE,
+    OBJECT_IN_USE, WRONG_OBJECT_TYPE,
 };
 use meridian_proto::table_lock::{LockMode, TableLock};
 use meridian_proto::workspace::{WorkspaceStep, workspace_of};
@@ -135,6 +135,16 @@ impl Session {
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<Vec<TableId>, SqlError> {
+        // The statement would write rows that it has read before the DDL.
+        if let Some(used) =
+            tables.iter().find(|table| mode == LockMode::AccessExclusive && self.code.is_changing(table.id))
+        {
+            let message = format!(
+                "cannot alter, truncate or drop \"{}\" because an active statement of this session uses it",
+                used.name
+            );
+            return Err(SqlError::new(OBJECT_IN_USE, message));
+        }
         let (ids, mut unconfirmed) = (self.not_locked(tables.iter().map(|table| table.id), mode), Vec::new());
         // A free set of tables takes one entry in the catalog. Waiting for a whole set would hold up the very writers
         // that are waited for, when they go on from one of its tables to the next.

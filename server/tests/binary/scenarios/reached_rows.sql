@@ -44,3 +44,15 @@ SELECT CASE WHEN id = 7 THEN extract(epoch FROM now())::smallint END FROM jobs W
 SELECT extract(epoch FROM now())::smallint FROM jobs;
 --> error 22003
 SELECT id FROM jobs WHERE id IN (SELECT j.id FROM jobs j JOIN LATERAL (SELECT max(id) AS id, j.tags FROM jobs) m ON m.id = j.id);
+
+CREATE TABLE divisors (id int PRIMARY KEY, d int);
+INSERT INTO divisors VALUES (1, 1), (2, 0), (3, 3);
+CREATE FUNCTION is_safe(d int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN RETURN d <> 0; END $$;
+CREATE FUNCTION new_id() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN nextval('calls'); END $$;
+SELECT id FROM divisors WHERE is_safe(d) ORDER BY 10 / d LIMIT 2 FOR UPDATE SKIP LOCKED;
+SELECT id, 10 / d FROM divisors WHERE is_safe(d) ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED;
+SELECT id, u FROM divisors LEFT JOIN LATERAL generate_series(1, 4 / d) u ON true WHERE id IN (SELECT id FROM divisors WHERE d <> 0) ORDER BY 1, 2;
+SELECT id, u FROM divisors s, generate_series(1, 4 / d) u WHERE EXISTS (SELECT FROM divisors t WHERE t.d <> 0 AND t.id = s.id) ORDER BY 1, 2;
+INSERT INTO copies WITH z AS (SELECT id, new_id() x FROM divisors ORDER BY id FOR UPDATE) SELECT a.x, b.x FROM z a JOIN z b USING (id) ORDER BY 1 RETURNING *;
+INSERT INTO copies SELECT id, NULL FROM divisors ORDER BY id FOR UPDATE RETURNING *;
+INSERT INTO copies SELECT '5', copied(id) FROM divisors FOR UPDATE RETURNING *;

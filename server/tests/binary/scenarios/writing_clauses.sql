@@ -49,3 +49,19 @@ ALTER TABLE counters ADD CHECK (noted(k) > 1);
 --> error 23514
 SELECT count(*), sum(v) FROM log;
 SELECT * FROM counters ORDER BY k;
+
+CREATE FUNCTION run(q text) RETURNS int LANGUAGE plpgsql AS $$ BEGIN EXECUTE q; RETURN 1; END $$;
+CREATE TABLE used (k int PRIMARY KEY, n int);
+INSERT INTO used VALUES (1, 1), (2, 2), (3, 3);
+UPDATE used SET n = run('TRUNCATE used');
+--> error 55006
+ALTER TABLE used ADD a int DEFAULT run('TRUNCATE used');
+--> error 55006
+ALTER TABLE used ADD CHECK (run('DROP TABLE used') = k);
+--> error 55006
+INSERT INTO used VALUES (1, 1) ON CONFLICT (k) DO UPDATE SET n = run('ALTER TABLE used ADD b int');
+--> error 55006
+DELETE FROM used WHERE run('TRUNCATE used') = k;
+--> error 55006
+INSERT INTO used VALUES (1, 1) ON CONFLICT (k) DO UPDATE SET n = 5 WHERE run('UPDATE used SET n = 101 WHERE k = 1') = 0;
+SELECT * FROM used ORDER BY k;

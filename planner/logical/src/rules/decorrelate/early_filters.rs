@@ -14,7 +14,7 @@ use super::scope::{has_many_subqueries, has_subquery, outer_columns, subquery_of
 use crate::rules::effects::is_volatile;
 use crate::rules::partial_functions::{has_partial, is_partial, is_partial_node};
 
-pub(super) fn filter_early(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(crate) fn filter_early(plan: LogicalPlan) -> Result<LogicalPlan> {
     let moved = plan.transform_up_nested(|node| {
         let LogicalPlan::Filter(filter) = &node else { return Ok(Transformed::no(node)) };
         if !has_partial(&filter.input) && !is_lateral(&filter.input)? && !filter.input.exists(has_many_subqueries)? {

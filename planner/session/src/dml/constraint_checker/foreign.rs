@@ -496,7 +496,7 @@ impl ConstraintChecker {
             } else {
                 let lent = self.lend_to_calls(other, &pointing)?;
                 let repointed = self.repointed(action, other, reference, &pointing, &rows.come, &lost);
-                self.reclaim_from_calls(other, lent).await.and(repointed)?
+                self.reclaim_from_calls(other, lent, Some(&pointing)).await.and(repointed)?
             };
             self.write_action(other, pointing, changed, now.snapshot).await?;
             // The default may be one of the lost keys.

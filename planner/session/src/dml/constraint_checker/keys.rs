@@ -319,7 +319,8 @@ impl ConstraintChecker {
             let offered = take_record_batch(rows, &UInt32Array::from(verdict.offered.clone()))?;
             let lent = self.lend_to_calls(table, &held)?;
             let applied = upsert.apply(self, &held, &offered).await;
-            let (chosen, gone, changed) = Box::pin(self.reclaim_from_calls(table, lent)).await.and(applied)?;
+            Box::pin(self.reclaim_from_calls(table, lent, applied.as_ref().ok().map(|(_, gone, _)| gone))).await?;
+            let (chosen, gone, changed) = applied?;
             let repeats = verdict.held.iter().collect::<HashSet<_>>().len() < verdict.held.len();
             if rows.num_rows() > 1 && (repeats || watch.hashes(&gone)? != watch.hashes(&changed)?) {
                 return Ok(None);

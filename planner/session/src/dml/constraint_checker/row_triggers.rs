@@ -27,7 +27,6 @@ pub(crate) type PassedRows = (BooleanArray, RecordBatch, RecordBatch);
 pub(super) struct CallLoan {
     loan: Option<<Session as RoutineHost>::Loan>,
     pending: Arc<PendingSet>,
-    hashes: Vec<u128>,
 }
 
 impl ConstraintChecker {
@@ -98,23 +97,27 @@ impl ConstraintChecker {
         if !self.host.as_ref().is_some_and(|host| host.write_state().checker_calls_write) {
             return Ok(None);
         }
-        let hashes = hashes_of_rows(table, old)?;
-        let pending = Arc::new(PendingSet::new(hashes.clone()));
+        let pending = Arc::new(PendingSet::new(hashes_of_rows(table, old)?));
         let Some(WriteExecutor { session, .. }) = self.host_with_writes()? else { return Ok(None) };
         session.write_state_mut().pending = Some((table.id, Arc::clone(&pending)));
         let loan = session.lend_transaction();
         session.write_state_mut().pending = None;
-        Ok(Some(CallLoan { loan, pending, hashes }))
+        Ok(Some(CallLoan { loan, pending }))
     }
 
-    /// Fails if a function has changed one of the old rows.
-    pub(super) async fn reclaim_from_calls(&mut self, table: &Table, lent: Option<CallLoan>) -> Result<(), SqlError> {
-        let Some(CallLoan { loan, pending, hashes }) = lent else { return Ok(()) };
+    /// Fails if a function has changed one of the rows that are `replaced`.
+    pub(super) async fn reclaim_from_calls(
+        &mut self,
+        table: &Table,
+        lent: Option<CallLoan>,
+        replaced: Option<&RecordBatch>,
+    ) -> Result<(), SqlError> {
+        let Some(CallLoan { loan, pending }) = lent else { return Ok(()) };
         if let Some((host, loan)) = self.host.as_mut().zip(loan) {
             host.reclaim_transaction(loan).await;
         }
         self.reclaim_writes()?;
-        pending.check_unchanged(table, &hashes)
+        replaced.map_or(Ok(()), |rows| pending.check_unchanged(table, &hashes_of_rows(table, rows)?))
     }
 
     fn host_with_writes(&mut self) -> Result<Option<WriteExecutor<'_>>, SqlError> {
