@@ -41,7 +41,7 @@ impl WriteExecutor<'_> {
             || self.compiled_code_reads(insert, maker, context)
     }
 
-    /// Whether a default, a check, DO UPDATE or a result clause needs its turn after each row, even if there is only one.
+    /// Whether a default, a check, DO UPDATE or a result clause must run after each row, even if there is only one.
     pub(super) fn has_acting_clause(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
         self.results_wait(insert, maker, context)
             || self.maker_writes(maker, context.catalog)
