@@ -109,7 +109,7 @@ struct Node {
     disk: Option<Disk>,
     /// Whether the node is outside the cluster: drained and removed, or a spare.
     is_removed: bool,
-    /// Whether the binary acts as the next release.
+    /// Whether the node runs the later of two releases. Without an earlier binary, the one under test acts as both.
     is_next: bool,
 }
 
@@ -124,9 +124,11 @@ impl Lab {
         logs: &Path,
     ) -> Result<Self, Error> {
         let folder = TempDir::with_prefix("meridian-jepsen-")?;
-        let store = create_store(settings, binary, folder.path())?;
+        // All nodes get the same keys, so the older of two releases must know them.
+        let first = settings.upgrade_from.as_deref().unwrap_or(binary);
+        let store = create_store(settings, first, folder.path())?;
         let tier_keys = store.iter().filter(|_| settings.is_life()).map(|store| store_key("tier", store)).collect();
-        let has_tier = !known_keys(binary, tier_keys)?.is_empty();
+        let has_tier = !known_keys(first, tier_keys)?.is_empty();
         let mut lab = Self {
             stopped: Vec::new(),
             nodes: Vec::new(),
@@ -135,7 +137,7 @@ impl Lab {
             clocks: settings.nemeses.contains(&Nemesis::Clock).then(|| Clocks::new(folder.path())).transpose()?,
             mounts: isolation.filter(|_| settings.nemeses.contains(&Nemesis::FullDisk)),
             settings: settings.clone(),
-            keys: [known_keys(binary, workload_keys)?, settings.set.clone()].concat(),
+            keys: [known_keys(first, workload_keys)?, settings.set.clone()].concat(),
             store,
             has_tier,
             is_finalized: false,
@@ -354,7 +356,7 @@ impl Lab {
     }
 
     async fn command(&self, words: &str, flag: [&str; 2]) -> Result<Vec<u8>, Error> {
-        let mut command = tokio::process::Command::from(program(&self.binary));
+        let mut command = tokio::process::Command::from(program(self.binary_of(0)));
         command.args(words.split(' ')).args(flag).kill_on_drop(true);
         let output = timeout(PATIENCE, command.output()).await.map_err(|_| format!("`{words}` does not end"))??;
         if !output.status.success() {
@@ -407,8 +409,8 @@ impl Lab {
 
     fn spawn(&mut self, index: usize) -> Result<(), Error> {
         let mut command = match &self.network {
-            Network::Bridge(bridge) => bridge.program(index, &self.binary),
-            Network::Proxies(_) => program(&self.binary),
+            Network::Bridge(bridge) => bridge.program(index, self.binary_of(index)),
+            Network::Proxies(_) => program(self.binary_of(index)),
         };
         self.add_start_arguments(&mut command, index, &self.data_dir(index), CLUSTER_PORT);
         self.clocks.iter().try_for_each(|clocks| clocks.prepare(index, &mut command))?;
@@ -420,6 +422,10 @@ impl Lab {
         self.clocks.iter_mut().for_each(|clocks| clocks.set_process_id(index, child.id()));
         self.set_child(index, Some(Child(child)));
         Ok(())
+    }
+
+    fn binary_of(&self, node: usize) -> &Path {
+        self.settings.upgrade_from.as_deref().filter(|_| !self.nodes[node].is_next).unwrap_or(&self.binary)
     }
 
     fn add_start_arguments(&self, command: &mut Command, index: usize, data_dir: &Path, cluster_port: u16) {
@@ -439,7 +445,7 @@ impl Lab {
         let tier = self.store().filter(|_| self.has_tier && !node.is_removed);
         command.args(tier.map(|store| format!("--set={}", store_key("tier", store))));
         command.arg(format!("--set=sql.access_rules={}", self.folder.path().join("rules").display()));
-        command.envs(node.is_next.then_some((NEXT_RELEASE_VARIABLE, "1")));
+        command.envs((node.is_next && self.settings.upgrade_from.is_none()).then_some((NEXT_RELEASE_VARIABLE, "1")));
         command.arg(format!("--shards={SHARDS}"));
         command.args(NODE_FLAGS.split(' ')).args(self.keys.iter().map(|pair| format!("--set={pair}")));
     }

@@ -73,7 +73,8 @@ impl Life {
             timeout(PATIENCE, calls::query(&session, &retry)).await??;
             policies.insert(job, name);
         }
-        let hands_over = settings.nemeses.is_empty() && settings.copies > 1 && settings.data_nodes > settings.copies;
+        let is_calm = settings.nemeses.is_empty() && settings.upgrade_from.is_none();
+        let hands_over = is_calm && settings.copies > 1 && settings.data_nodes > settings.copies;
         let (application, mut tasks) = (Application::new(lab.gateways()), Tasks::new(policies));
         if lab.store().is_some() {
             tasks.require_newer();

@@ -2,7 +2,7 @@
 //!
 //! A `run` starts a `lab`, in which the clients of a `workload` record a `history` while a `nemesis` causes faults.
 //! The `checker` then tells whether the history keeps the promises, and `report` and `plot` show it.
-//! The workload `life` is too long for a history, and checks as it goes.
+//! The workload `life` is too long for a history, and checks as it goes. It can run beside a rolling `upgrade`.
 //!
 //! Modules in order; each uses only those before it.
 
@@ -13,6 +13,7 @@ mod lab;
 mod life;
 mod workload;
 mod nemesis;
+mod upgrade;
 mod plot;
 mod report;
 mod run;
@@ -33,10 +34,13 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// Fault runs of Meridian: 3 access nodes and by default 5 data nodes as real processes on this machine
 #[derive(Parser)]
-#[command(after_help = "\
+#[command(
+    args_override_self = true,
+    after_help = "\
 Exit codes: 0 valid, 1 a promise is broken or too little happened, 2 the run could not be made.
 
-Example: jepsen run --workload append --nemesis partition,kill --minutes 5 --seed 7")]
+Example: jepsen run --workload append --nemesis partition,kill --minutes 5 --seed 7"
+)]
 enum Command {
     /// Run workloads under faults, check the history and write a report
     Run(RunArgs),

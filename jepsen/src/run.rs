@@ -10,7 +10,7 @@ use crate::lab::{Bridge, Isolation, Lab};
 use crate::life::{self, Life, Summary};
 use crate::settings::{Nemesis, Settings};
 use crate::workload::Clients;
-use crate::{Error, describe, nemesis};
+use crate::{Error, describe, nemesis, upgrade};
 
 /// A life has a summary, and no operations in its history.
 type Record = (History, Option<Summary>);
@@ -27,6 +27,13 @@ pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, 
     }
     if settings.striking().into_iter().any(Nemesis::runs_copy) && !isolation.is_some_and(Bridge::is_available) {
         return Err("old-copy and clone need network namespaces; choose others with --nemesis".into());
+    }
+    if let Some(earlier) = &settings.upgrade_from {
+        if !settings.is_life() || !settings.nemeses.is_empty() || settings.copies == 1 {
+            return Err("--upgrade-from needs --workload life, --no-faults and several replicas".into());
+        }
+        let missing = |error| format!("could not find {}: {error}", earlier.display());
+        settings.upgrade_from = Some(earlier.canonicalize().map_err(missing)?);
     }
     if settings.copies == 1 && settings.nemeses.contains(&Nemesis::Wipe) {
         return Err("one copy cannot survive a wipe; choose others with --nemesis".into());
@@ -82,7 +89,9 @@ async fn record_life(settings: &Settings, mut lab: Lab) -> Result<Record, Error>
     let mut faults = Vec::new();
     let strike = async {
         let planned = async {
-            if !settings.nemeses.is_empty() {
+            if settings.upgrade_from.is_some() {
+                upgrade::run(settings, &mut lab, &clients, &mut faults).await?;
+            } else if !settings.nemeses.is_empty() {
                 nemesis::run(settings, &mut lab, &clients, &mut faults).await?;
             }
             life.wait_for_end().await

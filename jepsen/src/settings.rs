@@ -1,5 +1,7 @@
 //! The choices that make a run.
 
+use std::path::PathBuf;
+
 use clap::{Args, ValueEnum, value_parser};
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +38,10 @@ pub struct Settings {
     /// Connect the nodes through TCP proxies even where network namespaces are allowed
     #[arg(long)]
     pub proxy: bool,
+    /// Start the nodes with this earlier binary, and upgrade them one by one; needs `life` and --no-faults
+    #[arg(long, value_name = "FILE")]
+    #[serde(default)]
+    pub upgrade_from: Option<PathBuf>,
     /// A configuration key for all nodes, such as log.filter=debug; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<String>,
@@ -129,7 +135,8 @@ impl Settings {
 
     /// The command that repeats the run.
     pub fn command(&self) -> String {
-        let Self { workloads, nemeses, minutes, seed, rate, copies, data_nodes, backups, proxy, set } = self;
+        let Self { workloads, nemeses, minutes, seed, rate, copies, data_nodes, backups, proxy, upgrade_from, set } =
+            self;
         let mut words = vec!["jepsen run".to_owned()];
         words.extend((*workloads != Workload::side_by_side()).then(|| format!("--workload {}", names(workloads))));
         match names(nemeses).as_str() {
@@ -141,6 +148,7 @@ impl Settings {
         words.extend((*data_nodes != DATA_NODES).then(|| format!("--data-nodes {data_nodes}")));
         words.extend(backups.then(|| "--backups".to_owned()));
         words.extend(proxy.then(|| "--proxy".to_owned()));
+        words.extend(upgrade_from.iter().map(|earlier| format!("--upgrade-from {}", earlier.display())));
         words.extend(set.iter().map(|pair| format!("--set {pair}")));
         words.join(" ")
     }

@@ -1,0 +1,51 @@
+//! A rolling upgrade from an earlier release's real binary: all nodes go forward, back and forward again, one at a
+//! time. Then the upgrade is finalized.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::history::{Fault, seconds};
+use crate::lab::Lab;
+use crate::settings::{Nemesis, Settings};
+use crate::workload::Clients;
+use crate::{Error, describe};
+
+/// Whether each pass over the nodes installs the new release.
+const PASSES: [bool; 3] = [true, false, true];
+
+/// Each mix of releases runs for an equal share of the planned time, so that the background tasks meet it.
+pub async fn run(settings: &Settings, lab: &mut Lab, clients: &Clients, faults: &mut Vec<Fault>) -> Result<(), Error> {
+    let mut nodes = lab.members();
+    // One share each goes to the earlier release alone, and to the finalized cluster.
+    let share = Duration::from_secs_f64(settings.minutes * 60.0 / (PASSES.len() * nodes.len() + 2) as f64);
+    clients.wait_for_writes(0).await?;
+    for is_next in PASSES {
+        // The passes differ in which role goes first, and each way back meets other mixes than the way forth.
+        nodes.rotate_left(1 + usize::from(!is_next));
+        for &node in &nodes {
+            sleep(share).await;
+            let victims = format!("{} {}", lab.name(node), if is_next { "forward" } else { "back" });
+            step(victims, clients, faults, lab.restart(node, is_next)).await?;
+        }
+    }
+    step("finalize".to_owned(), clients, faults, lab.finalize_upgrade()).await?;
+    sleep(share).await;
+    Ok(())
+}
+
+/// Records a change of the cluster as a fault, and waits for the next write.
+async fn step(
+    victims: String,
+    clients: &Clients,
+    faults: &mut Vec<Fault>,
+    change: impl Future<Output = Result<(), Error>>,
+) -> Result<(), Error> {
+    let start_us = clients.now_us();
+    println!("{:6.1} s  upgrade {victims}", seconds(start_us));
+    let changed = change.await.map_err(|error| format!("during upgrade {victims}: {}", describe(&error)));
+    let healed_us = clients.now_us();
+    faults.push(Fault { nemesis: Nemesis::Upgrade, victims, start_us, healed_us, recovered_us: healed_us });
+    changed?;
+    clients.wait_for_writes(healed_us).await
+}
