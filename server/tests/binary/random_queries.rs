@@ -7,6 +7,7 @@
 //! - `RANDOM_FAMILY=joins` asks only `queries`, `changes` or `joins`.
 //! - `RANDOM_LAYOUT=3` starts only that one of `LAYOUTS`, counted from 0, and puts all trials to it.
 //! - `RANDOM_FIRST=512` begins with that trial.
+//! - `RANDOM_ONLY=512,9000` asks only these among the trials, each on its layout.
 //! - `RANDOM_TABLES=1` prints the statements that make the tables.
 //! - `TEST_BINARY=$PWD/target/release/meridian` runs another build, as in every test.
 
@@ -85,7 +86,7 @@ struct Counts {
 
 struct Run {
     seed: u64,
-    numbers: std::ops::Range<u64>,
+    numbers: Vec<u64>,
     layouts: &'static [Layout],
     /// The generators in the order in which a layout's trials use them.
     turns: Vec<(&'static str, Generate)>,
@@ -171,10 +172,12 @@ impl Run {
         let chosen = families.into_iter().filter(|(name, ..)| family.as_ref().is_none_or(|family| family == name));
         let turns: Vec<_> = chosen.flat_map(|(name, generate, share)| vec![(name, generate); share]).collect();
         assert!(!turns.is_empty(), "RANDOM_FAMILY is none of queries, changes and joins");
-        let first = first.unwrap_or(0);
+        let (first, only) = (first.unwrap_or(0), std::env::var("RANDOM_ONLY").ok());
+        let is_asked =
+            |number: &u64| only.as_ref().is_none_or(|only| only.split(',').any(|one| one == number.to_string()));
         Self {
             seed: seed.unwrap_or(1),
-            numbers: first..first + count.unwrap_or(default_count),
+            numbers: (first..first + count.unwrap_or(default_count)).filter(is_asked).collect(),
             layouts: layout.map_or(&LAYOUTS, |place| std::slice::from_ref(&LAYOUTS[place as usize])),
             turns,
             skipped: if is_default { OPEN } else { &[] },
@@ -204,7 +207,7 @@ impl Run {
         };
         let trials = async {
             let started = Instant::now();
-            let own = self.numbers.clone().filter(|number| *number as usize % self.layouts.len() == place);
+            let own = self.numbers.iter().copied().filter(|number| *number as usize % self.layouts.len() == place);
             for number in own.filter(|number| !self.skipped.contains(number)) {
                 if self.time_max.is_some_and(|time_max| started.elapsed() > time_max) {
                     break;
