@@ -19,7 +19,7 @@ use super::peers::Peers;
 use super::scrub::FIRST_AFTER;
 use super::throttle::Throttle;
 use crate::bridge::{Lane, ShardHandle};
-use crate::tier::Tier;
+use crate::tier::{META_WAIT, Tier};
 
 /// Pause between two looks for objects in which a query has met damage.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -136,9 +136,13 @@ impl TierScrub {
                     .await
             }
         };
+        let key = (object.chunk, object.segment);
+        if checked.is_err() && !self.damaged().contains_key(&key) {
+            // After a pause, this node's view may still have a chunk whose objects another node has collected (R40).
+            self.peers.cluster.confirmed_view(Instant::now() + META_WAIT).await?;
+        }
         // The chunk may have replaced the object meanwhile, and the collector deleted it.
         let is_needed = checked.is_err() && self.objects_of(object.chunk).await.contains(&object);
-        let key = (object.chunk, object.segment);
         match checked {
             Err(damage) if is_needed && damage.sqlstate() == DATA_CORRUPTED => {
                 if self.damaged().insert(key, (object, damage.to_string())).is_none() {
