@@ -49,24 +49,7 @@ impl Report {
     /// All that makes the run invalid.
     fn found(&self) -> Vec<String> {
         let of_life = self.life.iter().flat_map(Summary::violations);
-        self.history
-            .incidents
-            .iter()
-            .cloned()
-            .chain(self.violations.lines())
-            .chain(of_life)
-            .chain(self.stalls())
-            .collect()
-    }
-
-    /// The times without writes that a rolling upgrade must not have. Those before its first restart do not count.
-    fn stalls(&self) -> Vec<String> {
-        let first = self.history.faults.first().filter(|_| self.history.settings.upgrade_from.is_some());
-        let gaps = self.life.iter().flat_map(|life| &life.gaps_us);
-        let stalls = gaps.filter(|(end_us, _)| first.is_some_and(|first| *end_us > first.start_us));
-        stalls
-            .map(|(end_us, gap_us)| format!("Stall: {:.1} s, until {:.1} s", seconds(*gap_us), seconds(*end_us)))
-            .collect()
+        self.history.incidents.iter().cloned().chain(self.violations.lines()).chain(of_life).collect()
     }
 
     fn lost_and_doubled(&self) -> [usize; 2] {

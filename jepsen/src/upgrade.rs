@@ -1,21 +1,70 @@
 //! A rolling upgrade from an earlier release's real binary: all nodes go forward, back and forward again, one at a
 //! time. Then the upgrade is finalized.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
 use crate::history::{Fault, seconds};
-use crate::lab::Lab;
+use crate::lab::{Lab, Session};
 use crate::settings::{Nemesis, Settings};
 use crate::workload::Clients;
 use crate::{Error, describe};
 
 /// Whether each pass over the nodes installs the new release.
 const PASSES: [bool; 3] = [true, false, true];
+/// Longest time between two acknowledged inserts of the probe.
+const STALL_MAX_US: u64 = 1_000_000;
+const PROBE_PAUSE: Duration = Duration::from_millis(50);
+const PROBE_INSERT: &str = "INSERT INTO probe SELECT 0, key FROM generate_series(1, 24) key";
+
+/// Upgrades the cluster, and adds a line to `stalls` whenever writes have waited too long.
+pub async fn run(
+    settings: &Settings,
+    lab: &mut Lab,
+    clients: &Clients,
+    faults: &mut Vec<Fault>,
+    stalls: &mut Vec<String>,
+) -> Result<(), Error> {
+    let gateways = lab.gateways();
+    let session = Session::open(gateways[0]).await?;
+    session.texts("CREATE TABLE probe (time int NOT NULL, key int)").await?;
+    let options = format!("chunk_time_interval => 1, replication_factor => {}", settings.copies);
+    session.texts(&format!("SELECT create_hypertable('probe', 'time', 'key', 6, {options})")).await?;
+    session.texts(PROBE_INSERT).await?;
+    tokio::select! {
+        upgraded = restart_all(settings, lab, clients, faults) => upgraded,
+        () = probe(&gateways, clients, stalls) => Ok(()),
+    }
+}
+
+/// Writes to all data nodes, again and again. The workload's own writes also wait for its DDL and its locks.
+async fn probe(gateways: &[SocketAddr], clients: &Clients, stalls: &mut Vec<String>) {
+    let mut last_us = clients.now_us();
+    for gateway in gateways.iter().cycle() {
+        let session = Session::open(*gateway).await.ok();
+        while let Some(session) = &session
+            && session.texts(PROBE_INSERT).await.is_ok()
+        {
+            let (before_us, now_us) = (last_us, clients.now_us());
+            if now_us - before_us > STALL_MAX_US {
+                stalls.push(format!("Stall: no insert from {:.1} s to {:.1} s", seconds(before_us), seconds(now_us)));
+            }
+            last_us = now_us;
+            sleep(PROBE_PAUSE).await;
+        }
+        sleep(PROBE_PAUSE).await;
+    }
+}
 
 /// Each mix of releases runs for an equal share of the planned time, so that the background tasks meet it.
-pub async fn run(settings: &Settings, lab: &mut Lab, clients: &Clients, faults: &mut Vec<Fault>) -> Result<(), Error> {
+async fn restart_all(
+    settings: &Settings,
+    lab: &mut Lab,
+    clients: &Clients,
+    faults: &mut Vec<Fault>,
+) -> Result<(), Error> {
     let mut nodes = lab.members();
     // One share each goes to the earlier release alone, and to the finalized cluster.
     let share = Duration::from_secs_f64(settings.minutes * 60.0 / (PASSES.len() * nodes.len() + 2) as f64);
