@@ -1,5 +1,6 @@
 //! Functions that only a gateway evaluates: values as text in PostgreSQL's format, and functions about the session.
 
+pub(crate) mod machine_clock;
 pub mod session;
 mod abbreviations;
 pub(crate) mod advisory;

@@ -148,6 +148,8 @@ fn read(text: &str, sql_type: &SqlType, format: &Format) -> Result<ScalarValue, 
 /// A query whose constants and parameters are being turned into plan parameters.
 #[derive(Default)]
 pub struct GenericPlanBuilder<'a> {
+    /// Whether the expressions are those of a cached write, and not a plan's.
+    pub(crate) is_for_write: bool,
     parameters: &'a [ScalarValue],
     pub(crate) variables: Option<StatementVariables>,
     constants: Vec<Lifted>,
@@ -179,6 +181,11 @@ pub struct GenericPlan {
 }
 
 impl<'a> GenericPlanBuilder<'a> {
+    #[must_use]
+    pub fn for_write() -> Self {
+        Self { is_for_write: true, ..Self::default() }
+    }
+
     /// Replaces constants in `query` by placeholders. `fingerprint` is the query's text; `held` are constants that stay
     /// part of the plan. `None` if the tree and the text disagree about the constants.
     pub fn lift(
@@ -221,6 +228,7 @@ impl<'a> GenericPlanBuilder<'a> {
             None => (0..parameters.len()).filter(is_generic).collect(),
         };
         Some(Self {
+            is_for_write: false,
             parameters,
             variables,
             constants: lifted,

@@ -42,7 +42,7 @@ use crate::rules::sorted_inputs::with_deferred_errors;
 
 /// The planner of one statement.
 pub struct Planning<'a> {
-    base: &'a SessionState,
+    pub(crate) base: &'a SessionState,
     environment: Arc<Environment>,
     relations: &'a dyn Relations,
     generic: Option<&'a GenericPlanBuilder<'a>>,

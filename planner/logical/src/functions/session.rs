@@ -3,10 +3,9 @@
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use arrow::array::{Array, ArrayRef, AsArray, StringArray};
-use arrow::array::{Float64Array, TimestampMicrosecondArray};
+use arrow::array::{Array, ArrayRef, AsArray, Float64Array, StringArray};
 use arrow::datatypes::{DataType, Field, Float64Type, TimeUnit};
 use async_trait::async_trait;
 use datafusion::common::types::{NativeType, logical_float64, logical_string};
@@ -25,6 +24,9 @@ use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 use meridian_proto::time::US_PER_DAY;
 
+use super::machine_clock::MachineClock;
+pub use super::machine_clock::clock_us;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {
     Version,
@@ -37,8 +39,6 @@ enum Kind {
     TypeOf,
     TransactionTime,
     StatementTime,
-    ClockTime,
-    DistinctClockTime,
     Date,
     LocalTimestamp,
     LocalTime,
@@ -50,6 +50,9 @@ enum Kind {
 
 /// The session function of that name for a statement; `None` for other names.
 pub(crate) fn find(name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+    if let Some(clock) = MachineClock::find(name) {
+        return Some(Arc::new(clock.into()));
+    }
     let kind = Kind::find(name)?;
     let function = SessionFunction {
         kind,
@@ -65,7 +68,12 @@ pub(crate) fn find(name: &str, environment: &Arc<Environment>) -> Option<Arc<Sca
 
 /// Whether a session function has this name.
 pub fn is_known(name: &str) -> bool {
-    Kind::find(name).is_some()
+    Kind::find(name).is_some() || MachineClock::find(name).is_some()
+}
+
+/// Whether a call is right for all statements that find a cached write. Its key has the current role.
+pub(crate) fn suits_cached_write(name: &str) -> bool {
+    MachineClock::find(name).is_some() || Kind::find(name) == Some(Kind::User)
 }
 
 pub fn changes_settings(name: &str) -> bool {
@@ -150,8 +158,6 @@ impl Kind {
             "pg_typeof" => Self::TypeOf,
             "now" | "transaction_timestamp" | "current_timestamp" => Self::TransactionTime,
             "statement_timestamp" => Self::StatementTime,
-            "clock_timestamp" => Self::ClockTime,
-            "distinct_clock_timestamp" => Self::DistinctClockTime,
             "current_date" | "today" => Self::Date,
             "localtimestamp" => Self::LocalTimestamp,
             "localtime" => Self::LocalTime,
@@ -210,12 +216,7 @@ impl Hash for SessionFunction {
 impl Kind {
     fn volatility(self) -> Volatility {
         match self {
-            Self::SetConfig
-            | Self::ClockTime
-            | Self::DistinctClockTime
-            | Self::Sleep
-            | Self::SetSeed
-            | Self::SeededRandom => Volatility::Volatile,
+            Self::SetConfig | Self::Sleep | Self::SetSeed | Self::SeededRandom => Volatility::Volatile,
             // Constant within its one statement, since each statement has its own instance.
             _ => Volatility::Immutable,
         }
@@ -251,9 +252,7 @@ impl Kind {
     fn return_type(self) -> DataType {
         match self {
             Self::BackendPid => DataType::Int32,
-            Self::TransactionTime | Self::StatementTime | Self::ClockTime | Self::DistinctClockTime => {
-                SqlType::Timestamptz.arrow()
-            }
+            Self::TransactionTime | Self::StatementTime => SqlType::Timestamptz.arrow(),
             Self::Date => DataType::Date32,
             Self::LocalTimestamp => SqlType::Timestamp.arrow(),
             Self::LocalTime => DataType::Time64(TimeUnit::Microsecond),
@@ -322,34 +321,12 @@ impl ScalarUDFImpl for SessionFunction {
                 });
                 ScalarValue::Utf8(Some(name.unwrap_or_else(|| "unknown".to_owned())))
             }
-            Kind::ClockTime => return Ok(times((0..args.number_rows).map(|_| clock_us()))),
-            Kind::DistinctClockTime => return Ok(distinct_times(args.number_rows)),
             Kind::InRecovery => ScalarValue::Boolean(Some(false)),
             Kind::Sleep => return internal_err!("pg_sleep runs asynchronously"),
             _ => return internal_err!("{} has no value", self.name),
         };
         Ok(ColumnarValue::Scalar(value))
     }
-}
-
-/// The machine's clock, in microseconds since 1970.
-pub fn clock_us() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_micros()).unwrap_or(i64::MAX - 1)
-}
-
-fn times(values_us: impl Iterator<Item = i64>) -> ColumnarValue {
-    ColumnarValue::Array(Arc::new(TimestampMicrosecondArray::from_iter_values(values_us).with_timezone("UTC")))
-}
-
-/// One microsecond for each row. PostgreSQL takes longer to store a row, so schemas use the clock as a key.
-fn distinct_times(rows: usize) -> ColumnarValue {
-    let start_us = clock_us();
-    if rows > 1 {
-        // No row's time may lie in the future.
-        std::thread::sleep(Duration::from_micros(rows as u64));
-    }
-    times((start_us..).take(rows))
 }
 
 fn version() -> String {

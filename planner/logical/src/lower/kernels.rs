@@ -20,7 +20,7 @@ impl Lowering<'_> {
     pub(super) fn find_kernel(&mut self, name: &str) -> Result<Arc<ScalarUDF>> {
         let Statement { base, environment, generic, .. } = self.statement;
         let shared = base.scalar_functions().get(name).cloned();
-        if generic.is_some() {
+        if generic.is_some_and(|generic| !(generic.is_for_write && session::suits_cached_write(name))) {
             // The others know their statement, or may return its start.
             let lasting =
                 shared.filter(|kernel| kernel.signature().volatility != Volatility::Stable && !session::is_known(name));

@@ -98,7 +98,7 @@ impl Session {
         // A trigger may change the settings in the middle of its statement.
         let is_direct =
             bound.table_uses().all(|used| used.access.views.is_empty() && !catalog.has_triggers(used.table.id));
-        let generic = GenericPlanBuilder::default();
+        let generic = GenericPlanBuilder::for_write();
         let planning =
             Planning::new(&self.gateway.base, Arc::clone(environment), catalog).with_plan_parameters(&generic);
         let write = match (syntax, &bound.main) {

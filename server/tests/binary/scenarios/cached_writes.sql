@@ -289,3 +289,39 @@ INSERT INTO emptied VALUES (1), (2), (3);
 --! UPDATE spared SET ('b', 'a') = (1, 2) WHERE id = 1;
 --! SELECT a, b FROM spared WHERE id = 1;
 --> 2|1
+
+-- The clock and the role in a cached write.
+CREATE TABLE clocked (at timestamptz PRIMARY KEY, n int, who text DEFAULT current_user, also text);
+CREATE ROLE cached_clock;
+GRANT USAGE ON SCHEMA s TO cached_clock;
+GRANT ALL ON clocked TO cached_clock;
+INSERT INTO clocked (at, n, also) VALUES (clock_timestamp(), 1, current_user), (clock_timestamp(), 2, current_user);
+INSERT INTO clocked (at, n, also) VALUES (clock_timestamp(), 3, current_user), (clock_timestamp(), 4, current_user);
+INSERT INTO clocked (at, n, also) VALUES (clock_timestamp(), 5, current_user), (clock_timestamp(), 6, current_user);
+SET ROLE cached_clock;
+INSERT INTO clocked (at, n, also) VALUES (clock_timestamp(), 7, current_user);
+RESET ROLE;
+SELECT n, who = 'cached_clock', who = also, at <= clock_timestamp() FROM clocked ORDER BY at;
+DROP OWNED BY cached_clock;
+DROP ROLE cached_clock;
+
+-- Cells that are evaluated without a plan draw each random number once, in order.
+CREATE TABLE drawn (n int, a float8, b float8);
+SELECT setseed(0.25);
+INSERT INTO drawn VALUES (1, coalesce(random(), 0), coalesce(NULL, 1 + 1)), (2, random() + 0, random());
+SELECT setseed(0.25);
+INSERT INTO drawn VALUES (1, random(), 2);
+INSERT INTO drawn SELECT 2, random(), random();
+SELECT n, count(*), count(DISTINCT (a, b)) FROM drawn GROUP BY n ORDER BY n;
+INSERT INTO drawn VALUES (3, random(), 1), (4, random(), 1 / 0);
+--> error 22012
+
+-- A cell that fails is not drawn again, and a cell that needs a plan costs no random number.
+CREATE FUNCTION failures() RETURNS int LANGUAGE plpgsql AS $$ DECLARE count int := 0; BEGIN
+  FOR round IN 1..20 LOOP
+    BEGIN INSERT INTO drawn (n) VALUES (1 / (random() < .5)::int); EXCEPTION WHEN division_by_zero THEN count := count + 1; END;
+  END LOOP; RETURN count; END $$;
+SELECT setseed(0.5);
+SELECT failures();
+SELECT setseed(0.5);
+INSERT INTO drawn VALUES (5, random(), pg_relation_size('drawn')) RETURNING a;

@@ -1,5 +1,5 @@
-//! Turns the cells of VALUES into columns. Constants and parameters are read directly; expressions are folded, and
-//! planned only if that fails.
+//! Turns the cells of VALUES into columns. Constants and parameters are read directly; expressions are evaluated
+//! one by one, and planned only if that fails.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -13,8 +13,8 @@ use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::{ColumnBuilder, Format, with_fields};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
+use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::statement::CellGroup;
-
 use meridian_planner_logical::assigned::without_cast;
 use meridian_planner_logical::plan::Planning;
 use meridian_planner_physical::texts::texts_of;
@@ -28,12 +28,9 @@ use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::RoutineHost;
 use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
-use crate::stream::cancellable;
+use crate::stream::{cancellable, check};
 
-/// Most expressions that are folded one by one. One plan is cheaper for more.
-const CELLS_FOLDED_MAX: usize = 64;
-
-/// Values of the cells that needed a plan, by row and column.
+/// Values of the cells that are expressions, by row and column.
 pub(super) type ComputedCells = HashMap<(usize, usize), ScalarValue>;
 
 impl WriteExecutor<'_> {
@@ -83,7 +80,8 @@ impl WriteExecutor<'_> {
     ) -> Result<ComputedCells, SqlError> {
         let mut computed = ComputedCells::new();
         for CellGroup { places, row } in groups {
-            let values = match self.folded_row(row, context) {
+            check(context.cancel)?;
+            let values = match self.row_without_plan(row, context)? {
                 Some(values) => values,
                 None => Box::pin(self.evaluate_row(row, context)).await?,
             };
@@ -92,14 +90,18 @@ impl WriteExecutor<'_> {
         Ok(computed)
     }
 
-    /// The plan reports the errors. Lowering a routine prepares its execution, and is done once.
-    fn folded_row(&self, row: &OutputQuery, context: &WriteContext<'_>) -> Option<Vec<ScalarValue>> {
-        if row.uses.len() > CELLS_FOLDED_MAX || !row.is_scalar() || row.calls_routine() {
-            return None;
+    /// Lowering a routine prepares its execution, and is done once.
+    fn row_without_plan(
+        &self,
+        row: &OutputQuery,
+        context: &WriteContext<'_>,
+    ) -> Result<Option<Vec<ScalarValue>>, SqlError> {
+        if !row.is_scalar() || row.calls_routine() || row.calls(&|function| function.volatility == Volatility::Effects)
+        {
+            return Ok(None);
         }
         let planning = self.planning_in(context);
-        let values = planning.output_expressions(row, &DFSchema::empty()).ok()?;
-        values.into_iter().map(|value| planning.folded(value).ok()?).collect()
+        planning.output_expressions(row, &DFSchema::empty()).map_or(Ok(None), |values| planning.single_values(values))
     }
 
     async fn evaluate_row(&self, row: &OutputQuery, context: &WriteContext<'_>) -> Result<Vec<ScalarValue>, SqlError> {
