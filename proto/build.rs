@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/meridian/v1/time_marks.proto",
         "proto/meridian/v1/recovery.proto",
         "proto/meridian/v1/backup.proto",
+        "proto/meridian/v1/archive.proto",
         "proto/meridian/v1/usage.proto",
     ];
     let descriptors = protox::compile(files, ["proto"])?;
@@ -20,6 +21,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".meridian.v1.KeyMatches.rows")
         .bytes(".meridian.v1.ReplicaAppend.records")
         .bytes(".meridian.v1.SegmentPart.contents")
+        .bytes(".meridian.v1.StepRecord.rows")
         .btree_map(".meridian.v1.Alterations")
         .compile_fds(descriptors)?;
     for file in files {

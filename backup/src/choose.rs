@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_client::cluster::{CatalogView, sequence_reached};
+use meridian_proto::archive::StepName;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
 use meridian_proto::database::{Databases, stored_or_initial};
 use meridian_proto::object::{Object, ObjectKind};
@@ -16,7 +17,7 @@ use meridian_store::{Backup, Store, Url};
 
 use crate::runner::{Runner, tell_time, with_hint};
 
-/// The state to restore. With no field set it is the newest backup.
+/// The state to restore. With no field set it is the newest one in the store.
 #[derive(Clone, Debug, Default)]
 pub struct Point {
     /// `NAME` or `CLUSTER/NAME`.
@@ -36,7 +37,7 @@ pub struct Listed {
     /// The errors of descriptors that could not be read, each with its cluster.
     pub unreadable: Vec<(ClusterId, Refusal)>,
     /// The notice that the choice has passed over backups of other timelines.
-    fork_notice: Option<String>,
+    pub(crate) fork_notice: Option<String>,
 }
 
 /// A backup that is read.
@@ -50,6 +51,12 @@ pub(crate) struct Source {
     pub catalog: Vec<CatalogObject>,
     /// The contents without their catalog.
     pub contents: wire::BackupContents,
+    /// The archived steps that are replayed onto the backup. The catalog is then that of the last one.
+    pub steps: Vec<StepName>,
+    /// The cut of the last step, or else of the backup.
+    pub cut: TimeMark,
+    /// The warning that the cut lies long before the time that was asked for.
+    pub gap_warning: Option<String>,
 }
 
 impl Runner {
@@ -108,14 +115,8 @@ impl Runner {
             let newest_first = meant.rev().collect();
             return Ok((listed, newest_first));
         };
-        match meant.clone().find(|at| listed.backups[*at].1.cut().time >= time) {
-            Some(covering) => Ok((listed, vec![covering])),
-            None => {
-                let newest = meant.clone().next_back().map(|at| tell(&listed.backups[at].1)).unwrap_or_default();
-                let hint = format!("The newest is {newest}. A cluster that still runs can take one now.");
-                Err(with_hint(SNAPSHOT_TOO_OLD, format!("no backup reaches up to {}", tell_time(time)), hint))
-            }
-        }
+        let covering = meant.into_iter().find(|at| listed.backups[*at].1.cut().time >= time);
+        Ok((listed, Vec::from_iter(covering)))
     }
 
     pub(crate) async fn open_source(&self, listed: &Listed, at: usize) -> Result<Source, Refusal> {
@@ -124,11 +125,31 @@ impl Runner {
         let mut contents = store.contents(&backup).await?;
         let catalog = contents.catalog.drain(..).map(TryInto::try_into).collect::<Result<_, _>>()?;
         let earlier = listed.backups[..at].last().filter(|(of, _)| *of == url).map(|(_, backup)| backup.clone());
-        Ok(Source { url, store, backup, earlier, fork_notice: listed.fork_notice.clone(), catalog, contents })
+        let (fork_notice, cut) = (listed.fork_notice.clone(), backup.cut());
+        Ok(Source {
+            url,
+            store,
+            backup,
+            earlier,
+            fork_notice,
+            catalog,
+            contents,
+            steps: Vec::new(),
+            cut,
+            gap_warning: None,
+        })
     }
 }
 
 impl Listed {
+    /// The error for a time after all backups and steps.
+    pub(crate) fn too_early_for(&self, point: &Point, time: TimeUs) -> Refusal {
+        let is_meant = |backup: &&Backup| point.backup.as_ref().is_none_or(|name| backup.is_called(name));
+        let newest = self.backups.iter().map(|(_, backup)| backup).rfind(is_meant).map(tell).unwrap_or_default();
+        let hint = format!("The newest is {newest}. A cluster that still runs can take one now.");
+        with_hint(SNAPSHOT_TOO_OLD, format!("no backup reaches up to {}", tell_time(time)), hint)
+    }
+
     /// Keeps the backups on the timeline of the named one, else on the `own` timeline, else on the newest one's (R45).
     fn keep_one_timeline(&mut self, name: Option<&str>, own: Option<CatalogTimeline>) -> Result<(), Refusal> {
         let backups = || self.backups.iter().map(|(_, backup)| backup);
@@ -190,7 +211,7 @@ impl Source {
 
     /// The mark at which one table, or the whole cluster, is restored.
     pub fn mark(&self, as_of: Option<TimeUs>, table: Option<TableId>) -> Result<TimeMark, Refusal> {
-        let cut = self.backup.cut();
+        let cut = self.cut;
         let Some(time) = as_of.filter(|time| *time < cut.time) else { return Ok(cut) };
         let (older, newer) = self.contents.marks.split_at(self.contents.marks.partition_point(|of| of.time <= time.0));
         let is_unsure = newer.first().is_some_and(|next| self.contents.gaps.contains(&next.snapshot));
@@ -221,7 +242,7 @@ impl Source {
             CatalogObject::Setting(setting) if setting.name == name => Some(setting.value.parse::<i64>().ok()),
             _ => None,
         });
-        if let Some(reached) = reached.filter(|_| mark != self.backup.cut()) {
+        if let Some(reached) = reached.filter(|_| mark != self.cut) {
             let further = if sequence.increment > 0 { i64::max } else { i64::min };
             let next = sequence.next.zip(reached).map(|(next, reached)| further(next, reached));
             sequence.next = next.filter(|next| (sequence.min..=sequence.max).contains(next));
@@ -229,7 +250,16 @@ impl Source {
         object
     }
 
-    pub fn out_of_reach(&self, time: TimeUs, reason: &str) -> Refusal {
+    /// The error for a table or a database that the state at a time lacks.
+    pub fn lacks_at(&self, time: TimeUs, what: &str) -> Refusal {
+        if self.cut.time > time {
+            return self.out_of_reach(time, &format!("the next backup has no {what}"));
+        }
+        let message = format!("cannot restore to {}: the archive has no {what} at that time", tell_time(time));
+        with_hint(SNAPSHOT_TOO_OLD, message, format!("Its last step before then is of {}.", tell_time(self.cut.time)))
+    }
+
+    fn out_of_reach(&self, time: TimeUs, reason: &str) -> Refusal {
         let hint = match &self.earlier {
             Some(earlier) => format!("The nearest backups are {} and {}.", tell(earlier), tell(&self.backup)),
             None => format!("The nearest backup is {}.", tell(&self.backup)),

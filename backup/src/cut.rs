@@ -13,7 +13,7 @@ use meridian_proto::job::Job;
 use meridian_proto::object::{Comment, Object, ObjectKind, Sequence};
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::workspace::workspace_of;
-use meridian_proto::{DatabaseId, Refusal, Ts, wire};
+use meridian_proto::{DatabaseId, FIRST_OID, Refusal, Ts, wire};
 
 use crate::runner::{Runner, deadline, now};
 
@@ -41,6 +41,7 @@ impl Runner {
     async fn try_cut(&self, marks_from: Ts) -> Result<Option<Cut>, Refusal> {
         let before = self.cluster.catalog.current();
         let (snapshot, version, view) = self.transactions.snapshot(deadline()).await?;
+        view.check_replayed()?;
         let time = now();
         let has_later_drop = view.version() > version && view.all_dropping().any(|of| before.dropping(of.id).is_none());
         if has_later_drop || view.workspaces().any(|workspace| workspace.in_doubt().is_some()) {
@@ -80,18 +81,18 @@ impl Cut {
     /// The backup's contents, given an image for each chunk.
     pub fn contents(&self, images: Vec<wire::ChunkImage>) -> Result<wire::BackupContents, Refusal> {
         let wire::CutFacts { marks, alterations, gaps, .. } = self.facts.clone();
-        let catalog = self.catalog()?.into_iter().map(Into::into).collect();
+        let catalog = self.catalog(Chunk::clone)?.into_iter().map(Into::into).collect();
         Ok(wire::BackupContents { catalog, images, marks, alterations, gaps })
     }
 
-    fn catalog(&self) -> Result<Vec<CatalogObject>, Refusal> {
+    pub fn catalog(&self, stored_form: fn(&Chunk) -> Chunk) -> Result<Vec<CatalogObject>, Refusal> {
         let view = &self.view;
         let mut oids: BTreeSet<u32> = view.databases().flat_map(|of| [of.id.0, of.id.public_schema()]).collect();
         oids.extend(self.tables().map(|table| table.id.0).chain(self.objects().map(|object| object.oid)));
         let mut catalog: Vec<_> = oids.iter().map(|oid| CatalogObject::Access((*view.access(*oid)).clone())).collect();
         catalog.extend(view.databases().map(|database| CatalogObject::Database(Database::clone(database))));
         catalog.extend(self.tables().map(|table| CatalogObject::Table(Table::clone(table))));
-        catalog.extend(self.chunks().map(|chunk| CatalogObject::Chunk(Chunk::clone(chunk))));
+        catalog.extend(self.chunks().map(|chunk| CatalogObject::Chunk(stored_form(chunk))));
         for object in self.objects() {
             catalog.push(CatalogObject::Object(self.with_position(object)?));
             let name = sequence_reached(object.oid);
@@ -106,9 +107,9 @@ impl Cut {
         let home = |job: &Job| if job.action.is_some() { job.database.0 } else { job.table.0 };
         let jobs = view.jobs().filter(|job| job.is_backup_policy() || oids.contains(&home(job)));
         catalog.extend(jobs.map(|job| CatalogObject::Job((**job).clone())));
-        // The catalog drops the comments of objects that are left out.
-        let comments =
-            view.comments().map(|((object, column), text)| Comment { object, column, text: text.to_owned() });
+        oids.extend(self.tables().flat_map(|table| table.part_oids()));
+        let comments = view.comments().filter(|((object, _), _)| *object < FIRST_OID || oids.contains(object));
+        let comments = comments.map(|((object, column), text)| Comment { object, column, text: text.to_owned() });
         catalog.extend(comments.map(CatalogObject::Comment));
         Ok(catalog)
     }

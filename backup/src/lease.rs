@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use meridian_client::cluster::{Cluster, OwnWorkspace};
 use meridian_proto::Refusal;
+use meridian_proto::catalog::Table;
 use meridian_proto::command::{Command, Reply};
+use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::sqlstate::OBJECT_IN_USE;
 use meridian_proto::transfer::{Floors, Resumption, Transfer, TransferKind, TransferProgress, TransferStep};
-use meridian_proto::workspace::WorkspaceStep;
+use meridian_proto::workspace::{Claim, WorkspaceStep};
 
 use crate::runner::{Runner, deadline, now};
 
@@ -68,7 +70,17 @@ impl Runner {
 impl Lease {
     /// Returns when this node's view shows the step.
     pub async fn step(&self, step: TransferStep) -> Result<Reply, Refusal> {
-        let command = Command::Workspace { oid: self.workspace.oid(), step: WorkspaceStep::Transfer(step) };
+        self.propose(WorkspaceStep::Transfer(step)).await
+    }
+
+    /// Gives a table of the workspace other columns.
+    pub async fn store_columns(&self, table: &Table, columns: Vec<Column>) -> Result<(), Refusal> {
+        let schema = TableSchema { version: table.schema.version, columns };
+        self.propose(WorkspaceStep::Claim(Claim { table: table.id, schema })).await.map(drop)
+    }
+
+    async fn propose(&self, step: WorkspaceStep) -> Result<Reply, Refusal> {
+        let command = Command::Workspace { oid: self.workspace.oid(), step };
         match self.cluster.meta.propose(command, deadline()).await {
             Ok((reply, version)) => self.cluster.catalog.wait_for(version, deadline()).await.map(|_| reply),
             Err(Refusal::Aborted(_)) => Err(lost()),
@@ -86,7 +98,7 @@ impl Lease {
     }
 }
 
-fn lost() -> Refusal {
+pub(crate) fn lost() -> Refusal {
     let causes = "this access node was taken for dead, or a data node has lost its disk";
     Refusal::Unavailable(format!("the backup or restore was ended: {causes}"))
 }

@@ -7,28 +7,44 @@
 //! Only a `writer` changes the store, which the copies of a cluster may share.
 //! Dropping the future of an operation cancels it. The next one continues its work (`checkpoint`, `resume`).
 //!
+//! The `archive` has the `differences` between successive cuts as steps, which the `archiver` writes every few seconds.
+//! A restore finds its steps among its `sources`, and `replay`s them (`roll_forward`). A `standby` never stops doing so.
+//!
 //! Modules in order; each uses only those above it.
 
+mod step;
 mod runner;
 mod lease;
 mod writer;
 mod spread;
 mod cut;
+mod differences;
+mod archive;
 mod remove;
 mod checkpoint;
 mod inherit;
 mod take;
+mod archiver;
+mod chains;
 mod choose;
+mod sources;
 mod damage;
 mod resume;
+mod replay;
+mod roll_forward;
 mod load;
 mod restore;
 mod restore_table;
 mod restore_database;
+mod standby_step;
+mod standby;
+mod verify;
 
 pub use choose::{Listed, Point};
 pub use load::{Restored, RewindProgress};
+pub use restore::ClusterRestore;
 pub use restore_database::DatabaseRestore;
 pub use restore_table::{Relation, TableRestore};
-pub use runner::{Runner, tell_time};
+pub use runner::{ArchivePeriod, Runner, tell_time};
 pub use take::{BackupOptions, Taken};
+pub use verify::{ArchiveReport, verify_archive};

@@ -1,6 +1,6 @@
 //! Fills new tables from a backup, unseen, and then publishes them in one entry of the catalog (R37).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -11,7 +11,7 @@ use meridian_proto::catalog::{CatalogObject, Cell, Chunk, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::continuous::{Continuous, Progress};
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL};
+use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, READ_ONLY_SQL_TRANSACTION};
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::transfer::{Floors, Resumption, TransferKind, TransferStep};
 use meridian_proto::wire::ChunkImage;
@@ -22,6 +22,7 @@ use tracing::{info, warn};
 use crate::choose::Source;
 use crate::damage::Flaws;
 use crate::lease::Lease;
+use crate::roll_forward::RollForward;
 use crate::runner::{Runner, with_hint};
 use crate::spread::{Request, Spread, Work};
 
@@ -33,6 +34,8 @@ const SKIP_HINT: &str = "skip_damaged => true, or --skip-damaged, restores all o
 pub struct Restored {
     /// Name of the backup.
     pub backup: String,
+    /// Number of archived steps after it.
+    pub steps: usize,
     /// Time of the restored state.
     pub as_of: TimeUs,
     pub tables: usize,
@@ -75,8 +78,16 @@ struct Loads<'a> {
 }
 
 impl Runner {
-    pub(crate) async fn load(&self, source: &Source, plan: Plan) -> Result<Restored, Refusal> {
+    pub(crate) async fn load(&self, mut source: Source, plan: Plan) -> Result<Restored, Refusal> {
+        if self.cluster.catalog.current().is_standby() {
+            return Err(Refusal::catalog(READ_ONLY_SQL_TRANSACTION, "cannot restore during recovery"));
+        }
+        source.read_images().await?;
+        let source = &source;
         let (name, version) = (source.backup.name(), self.cluster.catalog.current().cluster_version());
+        if !source.steps.is_empty() {
+            version.require(ClusterVersion::SECOND, "a restore from the archive")?;
+        }
         if plan.skips_damaged {
             version.require(ClusterVersion::SECOND, "skip_damaged")?;
         }
@@ -109,20 +120,28 @@ impl Runner {
             return Err(with_hint(DATA_CORRUPTED, message, SKIP_HINT.to_owned()));
         }
         self.fit_tables(&mut plan, &chunks);
-        lease.step(TransferStep::AddTables(plan.tables.values().cloned().collect())).await?;
+        let steps = RollForward::read(source, &plan.tables).await?;
+        let tables = plan.tables.iter().map(|(id, table)| steps.first_form(*id, table)).collect();
+        lease.step(TransferStep::AddTables(tables)).await?;
         self.take_over_chunks(lease, &mut plan).await?;
         let chunks = add_chunks(lease, &plan, &chunks).await?;
-        let mut loads =
-            Loads { source, snapshot: plan.mark.snapshot, chunks, skips_damaged: plan.skips_damaged, flaws };
+        let snapshot = plan.mark.snapshot.min(source.backup.cut().snapshot);
+        let mut loads = Loads { source, snapshot, chunks, skips_damaged: plan.skips_damaged, flaws };
         let bytes = loads.run(&self.cluster, lease).await?;
+        if !steps.is_empty() {
+            lease.step(TransferStep::EndResumption).await?;
+            steps.run(self, lease, &plan.tables, &loads.by_source_id()).await?;
+        }
         self.rewind_aggregates(&mut plan).await?;
-        let warnings = plan.leave_out(source, &loads.flaws);
+        let mut warnings = plan.leave_out(source, &loads.flaws);
+        warnings.extend(source.gap_warning.clone());
         plan.notices.extend(source.fork_notice.clone());
         let tables = plan.tables.len();
         plan.objects.extend(plan.tables.into_values().map(CatalogObject::Table));
         lease.step(TransferStep::Publish(plan.objects)).await?;
         Ok(Restored {
             backup: source.backup.name(),
+            steps: source.steps.len(),
             as_of: plan.mark.time,
             tables,
             bytes,
@@ -230,6 +249,12 @@ impl Loads<'_> {
         skipped.retain(|id| self.flaws.contains_key(&self.chunks[id].0.id));
         drop_chunks(lease, &skipped).await?;
         Ok(self.sound_bytes())
+    }
+
+    /// The table in the backup and the new id of each chunk that was not skipped.
+    fn by_source_id(&self) -> HashMap<u64, (TableId, ChunkId)> {
+        let kept = self.chunks.iter().filter(|(_, (chunk, _))| !self.flaws.contains_key(&chunk.id));
+        kept.map(|(id, (chunk, _))| (chunk.id.0, (chunk.table, *id))).collect()
     }
 
     /// The new chunks that have rows and no known flaw.

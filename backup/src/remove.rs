@@ -1,11 +1,16 @@
 //! Removes backups, and frees the space that no other backup and no other timeline needs (R36, R45).
 
+use std::time::Duration;
+
+use meridian_client::cluster::CatalogView;
 use meridian_proto::Refusal;
+use meridian_proto::archive::ARCHIVE_START;
 use meridian_proto::sqlstate::{OBJECT_IN_USE, UNDEFINED_OBJECT};
 use meridian_proto::transfer::TransferKind;
 use meridian_store::{Backup, Retention};
 use tracing::info;
 
+use crate::archive::head_of;
 use crate::runner::{Runner, deadline, now, with_hint};
 use crate::writer::StoreWriter;
 
@@ -19,9 +24,7 @@ impl Runner {
     }
 
     async fn is_being_restored(&self, number: u64) -> Result<bool, Refusal> {
-        let view = self.cluster.confirmed_view(deadline()).await?;
-        let running = view.workspaces().filter(|workspace| !workspace.is_interrupted_restore());
-        Ok(running.flat_map(|of| &of.transfer).any(|of| !of.kind.writes() && of.number == number))
+        Ok(is_being_restored(&*self.cluster.confirmed_view(deadline()).await?, number))
     }
 }
 
@@ -36,7 +39,8 @@ impl StoreWriter<'_> {
             return Err(Refusal::catalog(OBJECT_IN_USE, format!("backup \"{name}\" is being restored")));
         }
         self.store.withdraw(self.cluster, number).await?;
-        Ok(self.collect(None).await.err().map(|refusal| uncollected(&refusal)))
+        let freed = async { self.collect(None).await.and(self.expire_steps(None).await) };
+        Ok(freed.await.err().map(|refusal| uncollected(&refusal)))
     }
 
     /// Two timelines may have given one name at the same moment. The own backup is meant then.
@@ -60,7 +64,10 @@ impl StoreWriter<'_> {
             .partition(|backup| backup.is_foreign_to(&self.ownership.timelines.own));
         for mut backups in [own, foreign] {
             backups.push(newest.clone());
-            let expired: Vec<u64> = retention.expired(&backups, now()).map(Backup::number).collect();
+            // The times at the start of `keep_all` are restored from the backup before it.
+            let base = base_of_window(&backups, retention.keep_all).filter(|base| base.step().is_some());
+            let expired = retention.expired(&backups, now()).filter(|backup| Some(*backup) != base);
+            let expired: Vec<u64> = expired.map(Backup::number).collect();
             for number in expired {
                 if self.ownership.is_exclusive(number) && !self.runner.is_being_restored(number).await? {
                     self.store.withdraw(self.cluster, number).await?;
@@ -68,6 +75,27 @@ impl StoreWriter<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the archived steps before the oldest backup, or before the one that `keep_all` begins with.
+    pub(crate) async fn expire_steps(&self, keep_all: Option<Duration>) -> Result<(), Refusal> {
+        let view = self.runner.cluster.confirmed_view(deadline()).await?;
+        // Two timelines give the same numbers to different steps.
+        let Some(head) = head_of(&view).filter(|_| !self.ownership.timelines.is_forked()) else { return Ok(()) };
+        let listing = self.store.indexed_backups(self.cluster).await?;
+        if !listing.unreadable.is_empty() {
+            return Ok(());
+        }
+        let mut own = listing.backups;
+        own.retain(|backup| !backup.is_foreign_to(&self.ownership.timelines.own));
+        let base = keep_all.and_then(|keep_all| base_of_window(&own, keep_all)).map_or(0, Backup::number);
+        let kept = own.iter().filter(|backup| backup.number() >= base || is_being_restored(&view, backup.number()));
+        let first_kept = kept.filter_map(|backup| Some(backup.step()?.number)).min();
+        let start = view.setting(ARCHIVE_START).and_then(|time| time.parse::<i64>().ok());
+        if own.iter().filter_map(Backup::step).all(|step| Some(step.time.0) < start) {
+            self.runner.end_chain(&view).await?;
+        }
+        self.store.archive(self.cluster).delete_below(first_kept.unwrap_or(head.number + 1)).await
     }
 
     pub(crate) async fn collect(&mut self, needed: Option<u64>) -> Result<(), Refusal> {
@@ -79,6 +107,17 @@ impl StoreWriter<'_> {
         info!(task = "backup collector", bytes, "deleted the objects that no backup names");
         Ok(())
     }
+}
+
+/// The newest of the backups that is at least so old.
+fn base_of_window(backups: &[Backup], keep_all: Duration) -> Option<&Backup> {
+    let age = |backup: &Backup| Duration::from_micros(u64::try_from(now().0 - backup.cut().time.0).unwrap_or(0));
+    backups.iter().rfind(|backup| age(backup) >= keep_all)
+}
+
+fn is_being_restored(view: &CatalogView, number: u64) -> bool {
+    let running = view.workspaces().filter(|workspace| !workspace.is_interrupted_restore());
+    running.flat_map(|of| &of.transfer).any(|of| !of.kind.writes() && of.number == number)
 }
 
 pub(crate) fn uncollected(refusal: &Refusal) -> String {

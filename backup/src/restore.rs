@@ -3,31 +3,47 @@
 use std::collections::BTreeMap;
 
 use meridian_proto::Refusal;
-use meridian_proto::catalog::{CatalogObject, Table};
+use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, STANDBY_SOURCE, StandbyPosition, StandbySource};
+use meridian_proto::catalog::{CatalogObject, Setting, Table};
 use meridian_proto::job::{Job, JobHistory};
 use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{BOOTSTRAP, Role};
-use meridian_proto::sqlstate::{INSUFFICIENT_NUM_DATA_NODES, INVALID_PARAMETER_VALUE};
+use meridian_proto::sqlstate::{
+    INSUFFICIENT_NUM_DATA_NODES, INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE,
+};
+use meridian_proto::time_mark::TimeMark;
 use meridian_proto::transfer::{Floors, TransferKind};
+use meridian_store::Url;
 
-use crate::choose::Point;
+use crate::choose::{Point, Source};
 use crate::load::{Plan, Restored, RewindProgress};
-use crate::runner::{Runner, deadline};
+use crate::runner::{Runner, deadline, with_hint};
+
+#[derive(Clone, Debug)]
+pub struct ClusterRestore {
+    pub point: Point,
+    /// Replicas of each hypertable's chunks; `None` for as many as they had.
+    pub copies: Option<u16>,
+    /// Whether the cluster goes on following the archive.
+    pub is_standby: bool,
+    pub rewind: RewindProgress,
+}
 
 impl Runner {
-    /// Hypertables get `copies` replicas, or as many as they had.
-    pub async fn restore(
-        &self,
-        point: &Point,
-        copies: Option<u16>,
-        rewind: RewindProgress,
-    ) -> Result<Restored, Refusal> {
+    pub async fn restore(&self, asked: &ClusterRestore) -> Result<Restored, Refusal> {
+        let ClusterRestore { ref point, copies, is_standby, rewind } = *asked;
         let view = self.cluster.confirmed_view(deadline()).await?;
         check_copies(copies, view.data_nodes().count())?;
-        let (listed, candidates) = self.candidates(point, None).await?;
-        let source = self.open_source(&listed, candidates[0]).await?;
-        let mark = source.mark(point.as_of, None)?;
-        let floors = floors(&source.catalog);
+        if is_standby {
+            view.cluster_version().require(ClusterVersion::SECOND, "a standby")?;
+            if point.as_of.is_some() || point.skips_damaged {
+                let message = "a standby cannot be restored with as_of or skip_damaged";
+                return Err(Refusal::catalog(INVALID_PARAMETER_VALUE, message));
+            }
+        }
+        let (source, mark) = self.cluster_source(point).await?;
+        let floors = floors(source.catalog.iter());
         let mut plan = Plan {
             kind: TransferKind::Restore,
             mark,
@@ -35,7 +51,7 @@ impl Runner {
             tables: BTreeMap::new(),
             objects: vec![],
             notices: vec![],
-            rewind: (mark != source.backup.cut()).then_some(rewind),
+            rewind: (mark != source.cut).then_some(rewind),
             resumption: Some(self.resumption(&source, mark, "cluster", 0).await?),
             skips_damaged: point.skips_damaged,
         };
@@ -49,12 +65,43 @@ impl Runner {
                 CatalogObject::Object(object) => {
                     plan.objects.push(CatalogObject::Object(source.object_at(mark, object)))
                 }
+                CatalogObject::Job(job) if is_standby => {
+                    plan.objects.push(CatalogObject::Job(Job { history: JobHistory::default(), ..job }))
+                }
                 object => plan.objects.push(adapt(object, own.as_ref())),
             }
         }
-        plan.notices.extend(paused_jobs(&source.catalog));
-        self.load(&source, plan).await
+        if is_standby {
+            plan.objects.extend(standby_settings(&source)?);
+        } else {
+            plan.notices.extend(paused_jobs(&source.catalog));
+        }
+        self.load(source, plan).await
     }
+
+    async fn cluster_source(&self, point: &Point) -> Result<(Source, TimeMark), Refusal> {
+        let mut sources = self.sources(point, None).await?;
+        while let Some(source) = sources.next().await? {
+            match source.mark(point.as_of, None) {
+                Ok(mark) => return Ok((source, mark)),
+                Err(refusal) => sources.pass_over(refusal)?,
+            }
+        }
+        Err(Refusal::Protocol("a restore has no source".to_owned()))
+    }
+}
+
+/// The settings that make the restored cluster a standby.
+fn standby_settings(source: &Source) -> Result<[CatalogObject; 2], Refusal> {
+    let Some(step) = source.steps.last().copied().or(source.backup.step()) else {
+        let message = format!("backup \"{}\" has no archive that a standby could follow", source.backup.name());
+        let hint = "Give the source's backup policy an archive_every.".to_owned();
+        return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, message, hint));
+    };
+    let position = StandbyPosition { step, phase: ReplayPhase::Done };
+    let followed = StandbySource { cluster: source.backup.cluster, is_at_restore_url: source.url == Url::Restore };
+    let settings = [(STANDBY_POSITION, position.to_string()), (STANDBY_SOURCE, followed.to_string())];
+    Ok(settings.map(|(name, value)| CatalogObject::Setting(Setting { name: name.to_owned(), value })))
 }
 
 /// Tells how to start the jobs that were scheduled. Others were paused on purpose, and must stay so.
@@ -94,7 +141,7 @@ fn adapt(object: CatalogObject, verifier: Option<&String>) -> CatalogObject {
     }
 }
 
-fn floors(catalog: &[CatalogObject]) -> Floors {
+pub(crate) fn floors<'a>(catalog: impl Iterator<Item = &'a CatalogObject>) -> Floors {
     let mut floors = Floors::default();
     for object in catalog {
         let oid = match object {

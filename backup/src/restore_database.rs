@@ -24,7 +24,7 @@ pub struct DatabaseRestore {
     /// The database's name in the backup.
     pub name: String,
     pub new_name: String,
-    /// With neither a backup nor a time, it is the newest backup that has the database.
+    /// With neither a backup nor a time, it is the newest state that has the database.
     pub point: Point,
     pub rewind: RewindProgress,
 }
@@ -48,16 +48,17 @@ impl Runner {
             let hint = "Give new_name, or rename the one that exists.".to_owned();
             return Err(with_hint(DUPLICATE_DATABASE, format!("database \"{}\" already exists", asked.new_name), hint));
         }
-        let (listed, candidates) = self.candidates(&asked.point, Some(self.cluster_id().await?)).await?;
-        for at in candidates {
-            let source = self.open_source(&listed, at).await?;
+        let mut sources = self.sources(&asked.point, Some(self.cluster_id().await?)).await?;
+        while let Some(source) = sources.next().await? {
             let found = source.databases().into_values().find(|database| database.name == *name);
-            match (found, asked.point.as_of) {
-                (Some(old), _) => return self.load(&source, self.plan_database(&source, &old, asked).await?).await,
-                (None, Some(time)) => {
-                    return Err(source.out_of_reach(time, &format!("the next backup has no database \"{name}\"")));
-                }
-                (None, None) => {}
+            let plan = match (found, asked.point.as_of) {
+                (Some(old), _) => self.plan_database(&source, &old, asked).await,
+                (None, Some(time)) => Err(source.lacks_at(time, &format!("database \"{name}\""))),
+                (None, None) => continue,
+            };
+            match plan {
+                Ok(plan) => return self.load(source, plan).await,
+                Err(refusal) => sources.pass_over(refusal)?,
             }
         }
         let message = match &asked.point.backup {
@@ -95,7 +96,7 @@ impl Runner {
             tables,
             notices: adoption.check_roles()?.into_iter().chain(paused_jobs(&parts)).collect(),
             objects: parts,
-            rewind: (mark != source.backup.cut()).then_some(asked.rewind),
+            rewind: (mark != source.cut).then_some(asked.rewind),
             resumption: Some(resumption),
             skips_damaged: asked.point.skips_damaged,
         })

@@ -41,7 +41,7 @@ pub struct TableRestore {
     pub search_path: Vec<String>,
     /// Without a schema, the new name is in that of the table.
     pub new_name: Option<Relation>,
-    /// With neither a backup nor a time, it is the newest backup that has the table.
+    /// With neither a backup nor a time, it is the newest state that has the table.
     pub point: Point,
     /// The owner, if the table's own is gone.
     pub caller: RoleId,
@@ -66,24 +66,22 @@ struct Adoption<'a> {
 impl Runner {
     pub async fn restore_table(&self, asked: &TableRestore) -> Result<Restored, Refusal> {
         let own = self.cluster_id().await?;
-        let (listed, candidates) = self.candidates(&asked.point, Some(own)).await?;
-        let name = &asked.table.name;
-        for at in candidates {
-            let mut source = self.open_source(&listed, at).await?;
+        let (mut sources, name) = (self.sources(&asked.point, Some(own)).await?, &asked.table.name);
+        while let Some(mut source) = sources.next().await? {
             narrow(&mut source, asked, own);
-            match (find(&source, asked), asked.point.as_of) {
-                (Some((table, new)), _) => {
-                    return self.load(&source, self.plan_table(&source, table, new, asked).await?).await;
-                }
-                (None, Some(time)) => {
-                    return Err(source.out_of_reach(time, &format!("the next backup has no table \"{name}\"")));
-                }
-                (None, None) => {}
+            let plan = match (find(&source, asked), asked.point.as_of) {
+                (Some((table, new)), _) => self.plan_table(&source, table, new, asked).await,
+                (None, Some(time)) => Err(source.lacks_at(time, &format!("table \"{name}\""))),
+                (None, None) => continue,
+            };
+            match plan {
+                Ok(plan) => return self.load(source, plan).await,
+                Err(refusal) => sources.pass_over(refusal)?,
             }
         }
         let message = match &asked.point.backup {
             Some(backup) => format!("backup \"{backup}\" has no table \"{name}\""),
-            None => format!("no backup of cluster {} has a table \"{name}\"", listed.backups[0].1.cluster),
+            None => format!("no backup of cluster {} has a table \"{name}\"", sources.listed.backups[0].1.cluster),
         };
         Err(with_hint(
             UNDEFINED_TABLE,

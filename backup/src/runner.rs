@@ -1,12 +1,19 @@
 //! The means with which an access node runs backups and restores.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use meridian_client::cluster::{Cluster, Transactions};
+use meridian_client::cluster::{CatalogView, Cluster, Transactions};
+use meridian_proto::catalog::{NodeRole, NodeState};
+use meridian_proto::command::Command;
+use meridian_proto::job::Job;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{CatalogVersion, ClusterId, NodeId, Refusal, TimeUs};
 use meridian_store::Locations;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
+
+use crate::step::ArchivedStep;
 
 /// Longest wait for the meta group. It is longer than an election.
 const META_TIMEOUT: Duration = Duration::from_secs(15);
@@ -18,9 +25,38 @@ pub struct Runner {
     pub transactions: Transactions,
     pub node: NodeId,
     pub locations: Locations,
+    pub(crate) archive_period: ArchivePeriod,
+    /// The last step that this node has written. The lock orders the node's own writers of steps.
+    pub(crate) last_step: Arc<Mutex<Option<ArchivedStep>>>,
 }
 
+/// Reads the time between two steps from the backup policy; `None` without an archive. It takes a parser of intervals.
+pub type ArchivePeriod = fn(&Job) -> Option<Duration>;
+
 impl Runner {
+    #[must_use]
+    pub fn new(
+        cluster: Cluster,
+        transactions: Transactions,
+        node: NodeId,
+        locations: Locations,
+        archive_period: ArchivePeriod,
+    ) -> Self {
+        Self { cluster, transactions, node, locations, archive_period, last_step: Arc::default() }
+    }
+
+    /// Whether this node runs the archiver or the replay. Both stay right if two nodes believe so (R54, R56).
+    pub(crate) fn is_first_access_node(&self, view: &CatalogView) -> bool {
+        let mut live = view.nodes().filter(|node| node.role == NodeRole::Access && node.state == NodeState::Live);
+        live.next().is_some_and(|node| node.id == self.node)
+    }
+
+    /// Applies commands as one, and returns a view that shows them.
+    pub(crate) async fn change_catalog(&self, commands: Vec<Command>) -> Result<Arc<CatalogView>, Refusal> {
+        let (_, version) = self.cluster.meta.propose(Command::Batch(commands), deadline()).await?;
+        self.cluster.catalog.wait_for(version, deadline()).await
+    }
+
     pub async fn cluster_id(&self) -> Result<ClusterId, Refusal> {
         Ok(self.cluster.meta.lineage(CatalogVersion(0), deadline()).await?.cluster_id.parse()?)
     }
@@ -48,4 +84,17 @@ pub fn tell_time(time: TimeUs) -> String {
 
 pub(crate) fn with_hint(sqlstate: &str, message: String, hint: String) -> Refusal {
     Refusal::Catalog { sqlstate: sqlstate.to_owned(), message, hint: Some(hint) }
+}
+
+pub(crate) fn set(name: &str, value: impl ToString) -> Command {
+    Command::SetSetting { name: name.to_owned(), value: Some(value.to_string()) }
+}
+
+pub(crate) fn unset(name: &str) -> Command {
+    Command::SetSetting { name: name.to_owned(), value: None }
+}
+
+/// Fails its batch if the setting is no longer as in the view.
+pub(crate) fn expect(view: &CatalogView, name: &str) -> Command {
+    Command::ExpectSetting { name: name.to_owned(), value: view.setting(name).map(str::to_owned) }
 }

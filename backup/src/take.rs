@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use meridian_client::cluster::CatalogView;
+use meridian_proto::archive::StepName;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, IO_ERROR};
 use meridian_proto::transfer::{LAST_BACKUP, TransferKind, TransferStep};
@@ -16,6 +17,7 @@ use meridian_store::{Backup, Retention, objects_of};
 use prost::Message;
 use tracing::{info, warn};
 
+use crate::archive::StepReason;
 use crate::checkpoint::UPLOAD_RATIO;
 use crate::cut::Cut;
 use crate::remove::uncollected;
@@ -53,6 +55,8 @@ struct Taking<'a> {
     writer: StoreWriter<'a>,
     /// The newest image of each chunk, at first those of the backup before.
     images: BTreeMap<ChunkId, ChunkImage>,
+    /// The archived step that ends at the latest cut.
+    step: Option<StepName>,
     warnings: Vec<String>,
 }
 
@@ -72,7 +76,7 @@ impl Runner {
     pub async fn backup(&self, options: &BackupOptions) -> Result<Taken, Refusal> {
         options.name.as_deref().map(check_name).transpose()?;
         let writer = self.store_writer(TransferKind::Backup, options.name.as_deref().unwrap_or_default()).await?;
-        let mut taking = Taking { warnings: writer.warnings(), writer, images: BTreeMap::new() };
+        let mut taking = Taking { warnings: writer.warnings(), writer, images: BTreeMap::new(), step: None };
         let taken = taking.run(options).await;
         taking.writer.lease.end().await;
         // No client reads the warnings of the policy's backups.
@@ -140,7 +144,7 @@ impl Taking<'_> {
         let mut cuts = 0;
         loop {
             self.writer.lease.step(TransferStep::KeepDropped(true)).await?;
-            let cut = self.writer.runner.cut(marks_from).await?;
+            let cut = self.cut(marks_from).await?;
             let spread = Spread::of_captures(
                 &self.writer.runner.cluster,
                 &self.writer.lease,
@@ -165,6 +169,19 @@ impl Taking<'_> {
                 captured => return captured.map(|()| cut),
             }
         }
+    }
+
+    /// With an archive, the cut ends a step, from which a restore goes on (R54).
+    async fn cut(&mut self, marks_from: Ts) -> Result<Cut, Refusal> {
+        let (runner, view) = (self.writer.runner, self.writer.runner.cluster.catalog.current());
+        self.step = None;
+        if !runner.has_archive(&view) {
+            runner.end_chain(&view).await?;
+            return runner.cut(marks_from).await;
+        }
+        let (cut, step) = runner.write_step(StepReason::Backup { marks_from }).await?;
+        self.step = Some(step);
+        Ok(cut)
     }
 
     /// Writes the contents, and checks that the store shows every object that they name.
@@ -192,6 +209,7 @@ impl Taking<'_> {
             bytes_sent: objects().filter(|object| object.number == number).map(|object| object.bytes).sum(),
             contents: Some(stored.clone()),
             timeline: None,
+            step: self.step.map(|step| step.to_string()).unwrap_or_default(),
             has_access_rules: cut.view.objects().any(|object| object.view_options().is_some())
                 || cut.view.tables().any(|table| table.row_security.is_used())
                 || cut.view.roles().any(|role| role.bypasses_row_security),
@@ -217,7 +235,8 @@ impl Taking<'_> {
         if let Some(retention) = retention {
             self.writer.expire(retention, taken).await?;
         }
-        self.writer.collect(Some(taken.number())).await
+        self.writer.collect(Some(taken.number())).await?;
+        self.writer.expire_steps(retention.map(|retention| retention.keep_all)).await
     }
 }
 

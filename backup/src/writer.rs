@@ -85,7 +85,7 @@ impl Runner {
     }
 
     /// Refuses a directory that has held the cluster's backups and is empty now, as the mount point of a share is.
-    async fn open_mounted(&self) -> Result<(Store, ClusterId), Refusal> {
+    pub(crate) async fn open_mounted(&self) -> Result<(Store, ClusterId), Refusal> {
         let (store, cluster) = (self.locations.open(Url::Backup).await?, self.cluster_id().await?);
         let has_backups = self.cluster.confirmed_view(deadline()).await?.setting(LAST_BACKUP).is_some();
         let is_same_store = self.last_store().is_none_or(|(_, url)| url == store.url());

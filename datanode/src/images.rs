@@ -4,6 +4,8 @@ mod background;
 mod reports;
 mod capture;
 mod load;
+mod step_records;
+mod differences;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::stream::BoxStream;
 use meridian_proto::wire;
+use meridian_proto::wire::archive_server::Archive;
 use meridian_proto::wire::images_server::Images;
 use meridian_store::Locations;
 use tonic::{Request, Response, Status};
@@ -56,5 +59,21 @@ impl Images for ImagesService {
         let url = if request.is_at_restore_url { meridian_store::Url::Restore } else { meridian_store::Url::Backup };
         let (service, store) = (Arc::clone(&self.service), self.locations.open(url).await?);
         Ok(Response::new(Reports::of(|reports| load::run(service, store, request, reports).boxed())))
+    }
+}
+
+#[tonic::async_trait]
+impl Archive for ImagesService {
+    async fn write_differences(
+        &self,
+        request: Request<wire::DifferencesRequest>,
+    ) -> Result<Response<wire::DifferencesResponse>, Status> {
+        let request = request.into_inner();
+        check_wire_version(request.wire_version)?;
+        let store = self.locations.open(meridian_store::Url::Backup).await?;
+        store.check_key_id(request.key_id)?;
+        let files = store.archive(self.service.cluster_id);
+        let objects = differences::run(Arc::clone(&self.service), files, request).boxed().await?;
+        Ok(Response::new(wire::DifferencesResponse { objects }))
     }
 }

@@ -57,6 +57,7 @@ mod reads;
 mod changes;
 mod key_searches;
 mod lock_calls;
+mod replay_purges;
 mod writes;
 mod resolves;
 mod invalidations;

@@ -18,6 +18,7 @@ use meridian_proto::era::OlderCatalog;
 use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::start::Start;
+use meridian_proto::wire::archive_server::ArchiveServer;
 use meridian_proto::wire::data_node_server::DataNodeServer;
 use meridian_proto::wire::images_server::ImagesServer;
 use meridian_proto::wire::replication_server::ReplicationServer;
@@ -293,6 +294,13 @@ impl DataNode {
     #[must_use]
     pub fn replication_service(&self) -> ReplicationServer<ReplicationService> {
         self.replication.service()
+    }
+
+    /// The tonic service for the continuous archive.
+    #[must_use]
+    pub fn archive_service(&self, locations: Locations) -> ArchiveServer<ImagesService> {
+        ArchiveServer::new(ImagesService::new(&self.service, locations, self.directory.clone()))
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The tonic service for backups and restores.

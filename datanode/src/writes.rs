@@ -18,6 +18,7 @@ use crate::gates::Pass;
 use crate::key_checks::{KeyCheck, KeyLocks};
 use crate::locks::{Locks, Releasing, lost_locks};
 use crate::pending_rows::PendingKey;
+use crate::replay_purges::purge_replayed;
 use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, DecideCall, WriteCall};
 use crate::service::{Inner, commit_of};
@@ -199,6 +200,9 @@ impl Inner {
     ) -> Result<Written, Refusal> {
         let local = &admission.local;
         let written = loop {
+            if matches!(attempt, Err(Refusal::Memory(_))) {
+                Box::pin(purge_replayed(&self.cluster.catalog.current(), self.node, local)).await;
+            }
             match attempt? {
                 Attempt::Written(written) => break written,
                 Attempt::LacksOutcomes(mut write) => {

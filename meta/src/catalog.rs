@@ -33,6 +33,7 @@ mod schemas;
 mod series;
 mod settings;
 mod slots;
+mod standby;
 
 #[cfg(test)]
 mod tests;
@@ -153,7 +154,7 @@ impl Catalog {
         assert!(version > self.version, "entry {index} is applied after version {}", self.version);
         self.cluster_version().require(command.version(), "this change of the catalog")?;
         let changed_before = std::mem::take(&mut self.changed);
-        let definitions = self.definitions();
+        let (definitions, lacked_rows) = (self.definitions(), self.lacks_replayed_rows());
         let outcome = match command {
             // Marks break no promise to a workspace.
             command @ Command::NoteMarks { .. } => self.apply_one(version, command),
@@ -168,6 +169,10 @@ impl Catalog {
         if !self.changed.is_empty() {
             self.version = version;
             self.note_alterations(&definitions);
+            // R56: no reader of the past may land between a step's catalog and its rows.
+            if lacked_rows {
+                self.note_all_altered();
+            }
         }
         self.changed.extend(changed_before);
         if self.chunks.len() <= VALIDATED_CHUNKS_MAX && self.tables.len() <= VALIDATED_TABLES_MAX {
@@ -213,6 +218,7 @@ impl Catalog {
     }
 
     fn apply_one(&mut self, version: CatalogVersion, command: Command) -> Outcome {
+        self.check_standby_takes(&command)?;
         match command {
             Command::CreateTable(create) => self.create_table(version, create),
             Command::DropTable { namespace, name, if_exists } => self.drop_table(&namespace, &name, if_exists),
@@ -229,6 +235,8 @@ impl Catalog {
                 self.start_node(&start, nodes::Announcement { address, sql_address, shards, log_end, release })
             }
             Command::RaiseVersion(version) => self.raise_version(version),
+            Command::ExpectSetting { name, value } => self.expect_setting(&name, value.as_deref()),
+            Command::Replay(replay) => self.replay(version, replay),
             Command::Rehearsal => Ok(Reply::Done),
             Command::Placement(command) => self.apply_placement(command),
             Command::SetNodeState { node, state } => self.set_node_state(node, state),

@@ -674,6 +674,7 @@ fn takes_space(command: &Command) -> bool {
         | Command::AlterJob(_)
         | Command::AllocateOids { .. }
         | Command::SetComment(_)
+        | Command::Replay(_)
         | Command::NoteMarks { .. }
         | Command::SetSetting { .. } => true,
         Command::Batch(commands) | Command::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {
@@ -702,6 +703,7 @@ fn takes_space(command: &Command) -> bool {
         | Command::AllocateProducer
         | Command::RaiseVersion(_)
         | Command::Rehearsal
+        | Command::ExpectSetting { .. }
         | Command::ExtendOracle { .. } => false,
     }
 }

@@ -122,6 +122,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The last backup is older than two days."
+      - alert: MeridianArchiveBehind
+        expr: min by (job) (meridian_archive_age_seconds) > 120 + 2 * (max by (job) (meridian_archive_period_seconds) > 0)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Commits are not being archived; see meridian_information.archive."
+      - alert: MeridianStandbyBehind
+        expr: min by (job) (meridian_standby_lag_seconds) > 300
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby is over five minutes behind; see meridian_information.archive."
       - alert: MeridianCertificateExpires
         expr: meridian_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: { severity: warning }

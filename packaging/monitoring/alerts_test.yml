@@ -245,6 +245,28 @@ tests:
             exp_annotations: { summary: "The last backup is older than two days." }
   - interval: 1m
     input_series:
+      - series: 'meridian_archive_period_seconds{job="meridian",instance="n:5436"}'
+        values: 5+0x20 0+0x10
+      - series: 'meridian_archive_age_seconds{job="meridian",instance="n:5436"}'
+        values: 60+0x10 120+60x20
+      - series: 'meridian_standby_lag_seconds{job="meridian",instance="n:5436"}'
+        values: 60+0x10 120+60x20
+    alert_rule_test:
+      - { eval_time: 10m, alertname: MeridianArchiveBehind }
+      - { eval_time: 10m, alertname: MeridianStandbyBehind }
+      - eval_time: 19m
+        alertname: MeridianArchiveBehind
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: critical }
+            exp_annotations: { summary: "Commits are not being archived; see meridian_information.archive." }
+      - eval_time: 19m
+        alertname: MeridianStandbyBehind
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: warning }
+            exp_annotations: { summary: "The standby is over five minutes behind; see meridian_information.archive." }
+      - { eval_time: 30m, alertname: MeridianArchiveBehind }
+  - interval: 1m
+    input_series:
       - series: 'meridian_certificate_expiry_timestamp_seconds{job="meridian",instance="n:5436",certificate="node"}'
         values: 3000000+0x30 2000000+0x30
     alert_rule_test:

@@ -9,6 +9,7 @@ pub use meridian_planner_base::error::SqlError;
 pub use meridian_planner_base::outcome::{CopyIn, Notice, Outcome, OutputColumn, RowStream};
 pub use meridian_planner_base::password::{default_verifier, random_password};
 pub use meridian_planner_base::usage::Usage;
+pub use meridian_planner_catalog::timescale::catalog_functions::archive_period;
 pub use meridian_planner_session::context::{self, GatewayContext, StatementResources};
 pub use meridian_planner_session::plan_cache::{PlanCache, PlanCacheFigures};
 pub use meridian_planner_session::{Prepared, Session, TransactionStatus};

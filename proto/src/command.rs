@@ -19,7 +19,7 @@ use crate::series::SeriesReason;
 use crate::start::Start;
 use crate::time::TimeUs;
 use crate::time_mark::TimeMark;
-use crate::transfer::TransferStep;
+use crate::transfer::{CatalogReplay, TransferStep};
 use crate::types::SqlType;
 use crate::workspace::WorkspaceStep;
 
@@ -81,6 +81,12 @@ pub enum Command {
         name: String,
         value: Option<String>,
     },
+    /// Fails its batch with `Conflict` unless the setting has this value.
+    ExpectSetting {
+        name: String,
+        value: Option<String>,
+    },
+    Replay(CatalogReplay),
     /// Ends the seal of a chunk by raising its epoch. Does nothing if the epoch has changed.
     ReopenChunk {
         chunk: ChunkId,
@@ -212,6 +218,7 @@ impl Command {
             | Self::ChangeDatabase(_)
             | Self::FinishSchemaRename(_)
             | Self::SetCompression(SetCompression { is_by_time_alone: true, .. }) => ClusterVersion::SECOND,
+            Self::ExpectSetting { .. } | Self::Replay(_) => ClusterVersion::SECOND,
             _ if self.names_file_role() => ClusterVersion::SECOND,
             Self::Rehearsal => ClusterVersion::NEXT,
             Self::AlterTable { table, .. } if table.in_sync_min > 1 => ClusterVersion::SECOND,

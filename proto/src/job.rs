@@ -101,6 +101,12 @@ pub fn no_time() -> IntervalMonthDayNano {
 }
 
 impl Job {
+    /// Whether the job leaves all rows as they are, and only changes how they are stored.
+    #[must_use]
+    pub fn runs_on_standby(&self) -> bool {
+        self.action.is_none() && ["policy_compression", "policy_tiering"].contains(&self.procedure.as_str())
+    }
+
     /// The backup policy belongs to the cluster: every database shows it, and none takes it along when it is dropped.
     #[must_use]
     pub fn is_backup_policy(&self) -> bool {

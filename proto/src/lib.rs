@@ -51,6 +51,7 @@ pub mod job;
 pub mod workspace;
 pub mod convert;
 pub mod timeline;
+pub mod archive;
 pub mod era;
 pub mod frame;
 pub mod key_hash;

@@ -1,7 +1,7 @@
 //! Backups and restores while they run (R34). Each belongs to a workspace, so it ends with its access node's process.
 //! Only the workspace of an interrupted restore stays, for the restore that resumes it (R51).
 
-use crate::catalog::{CatalogObject, Cell, Table};
+use crate::catalog::{CatalogObject, CatalogObjectKey, Cell, Table};
 use crate::ids::{ChunkId, Ts};
 use crate::time::TimeUs;
 
@@ -84,6 +84,8 @@ pub enum TransferStep {
     DropChunks(Vec<ChunkId>),
     /// Ends the workspace of a restore, and leaves nothing to resume.
     Discard,
+    /// Makes a restore leave nothing to resume. Its chunks are about to get more than their backup's rows.
+    EndResumption,
 }
 
 impl TransferStep {
@@ -92,9 +94,19 @@ impl TransferStep {
     pub fn extends_restores(&self) -> bool {
         match self {
             Self::Begin(transfer, _) => transfer.resumption.is_some() || transfer.kind == TransferKind::DatabaseRestore,
-            step => matches!(step, Self::DropChunks(_) | Self::Discard),
+            step => matches!(step, Self::DropChunks(_) | Self::Discard | Self::EndResumption),
         }
     }
+}
+
+/// The changes of its source's catalog that a standby applies (R56).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CatalogReplay {
+    pub floors: Floors,
+    /// Keys of the objects that go first. Chunks have the standby's ids.
+    pub removed: Vec<CatalogObjectKey>,
+    /// New and changed objects. A chunk stands for its cell, which gets a chunk unless it has one.
+    pub changed: Vec<CatalogObject>,
 }
 
 impl TransferKind {

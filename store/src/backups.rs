@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use futures::{StreamExt, stream};
+use meridian_proto::archive::StepName;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, UNDEFINED_FILE};
 use meridian_proto::time_mark::TimeMark;
 use meridian_proto::timeline::CatalogTimeline;
@@ -88,6 +89,12 @@ impl Backup {
     #[must_use]
     pub fn is_foreign_to(&self, timeline: &CatalogTimeline) -> bool {
         self.timeline().is_some_and(|taken| !timeline.contains(taken.tip()))
+    }
+
+    /// The archived step that ends at the backup's cut.
+    #[must_use]
+    pub fn step(&self) -> Option<StepName> {
+        StepName::parse(&self.descriptor.step)
     }
 
     /// The snapshot that the backup holds.

@@ -5,6 +5,7 @@
 //! the objects that no backup names. docs/internals/format/backup.md describes the bytes. `tier` has the segments of
 //! old chunks. `timelines` and `claims` keep a cluster and the copies of its directories apart.
 //! `retry` and `encryption` lie below all of these. The `index` spares the collector reading old backups again.
+//! `steps` has the files of the continuous archive.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -24,6 +25,7 @@ mod timelines;
 mod claims;
 mod verify;
 mod collector;
+mod steps;
 
 mod files;
 mod tier;
@@ -41,6 +43,7 @@ pub use frame::BACKUP_FORMAT_VERSION;
 pub use inventory::Inventory;
 pub use location::{Location, Locations, S3Options, Url};
 pub use objects::{Download, Upload, stored_bytes};
+pub use steps::{ARCHIVE_FORMAT_VERSION, ArchiveFiles, step_nonce};
 pub use store::Store;
 pub use tier::{ListedObject, TierObject};
 pub use verify::Depth;

@@ -17,6 +17,7 @@ mod floor;
 mod in_sync_min;
 mod single;
 mod turns;
+mod replay;
 mod workspace;
 
 mod commit;
@@ -31,6 +32,7 @@ use futures::future::join_all;
 pub use locks::{Lock, LockWait, rows_to_lock};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::rows::encode_rows;
+use meridian_proto::sqlstate::READ_ONLY_SQL_TRANSACTION;
 use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, DatabaseId, NodeId, ProducerId, Refusal, SchemaVersion, Sequence, TableId,
     TransactionId, Ts, WIRE_VERSION, wire,
@@ -142,6 +144,8 @@ pub struct Transaction {
     new_cells: BTreeMap<TableId, NewCells>,
     /// Whether a request for the commit may have reached the holder.
     may_be_committed: bool,
+    /// Whether every write is rejected.
+    is_on_standby: bool,
     ended: bool,
 }
 
@@ -167,8 +171,17 @@ impl Transactions {
         Self { inner: Arc::clone(&self.inner), scope: Some(id) }
     }
 
+    /// On a standby, the transaction rejects every write.
     #[must_use]
     pub fn begin(&self) -> Transaction {
+        let mut transaction = self.begin_replay();
+        transaction.is_on_standby = self.inner.cluster.catalog.current().is_standby();
+        transaction
+    }
+
+    /// Begins the transaction of an archived step.
+    #[must_use]
+    pub fn begin_replay(&self) -> Transaction {
         let sequence = self.inner.open.begin(Instant::now());
         Transaction {
             inner: Arc::clone(&self.inner),
@@ -186,6 +199,7 @@ impl Transactions {
             new_cells: BTreeMap::new(),
             last_command: None,
             may_be_committed: false,
+            is_on_standby: false,
             ended: false,
         }
     }
@@ -354,6 +368,9 @@ impl Transaction {
     }
 
     fn check_failed(&self) -> Result<(), Refusal> {
+        if self.is_on_standby {
+            return Err(Refusal::catalog(READ_ONLY_SQL_TRANSACTION, "cannot write during recovery"));
+        }
         self.failed.clone().map_or(Ok(()), Err)
     }
 

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
+use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, StandbyPosition};
 use meridian_proto::catalog::{
     CatalogDelta, CatalogObject, CatalogObjectKey, Cell, Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup,
     Setting, Table,
@@ -234,6 +235,27 @@ impl CatalogView {
     #[must_use]
     pub fn cluster_version(&self) -> ClusterVersion {
         ClusterVersion::of_setting(self.setting(CLUSTER_VERSION))
+    }
+
+    /// Whether the cluster follows the archive of another one, and takes no writes.
+    #[must_use]
+    pub fn is_standby(&self) -> bool {
+        self.settings.contains_key(STANDBY_POSITION)
+    }
+
+    /// Whether a standby's catalog is ahead of its rows (R56).
+    #[must_use]
+    pub fn lacks_replayed_rows(&self) -> bool {
+        let position = self.setting(STANDBY_POSITION).and_then(StandbyPosition::parse);
+        position.is_some_and(|position| position.phase == ReplayPhase::Rows)
+    }
+
+    /// Rejects a read of rows that the standby's source has never had together.
+    pub fn check_replayed(&self) -> Result<(), Refusal> {
+        if self.lacks_replayed_rows() {
+            return Err(Refusal::Unavailable("the standby is replaying a change of a table".to_owned()));
+        }
+        Ok(())
     }
 
     /// The era that a version of this view's history lies in.

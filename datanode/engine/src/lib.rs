@@ -61,8 +61,8 @@ pub use scan::{Bound, Buckets, Ends, Grid, Measure, Scan, ScanStatistics, Series
 pub use settled::Settled;
 pub use shard::{
     AppendedWrite, Capture, ChunkCopy, ChunkForm, ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome,
-    CompressionOrder, CopyPart, DecompressOutcome, Image, ImageFacts, ImagePart, KeyMatches, KeySearch, OpenStage,
-    OrderBy, RecoveryReport, ScanMemory, ScanStream, SegmentBytes, Shard, ShardOptions, ShardStatus, SortedScan,
-    SortedStream, TierOutcome, Unread, Written,
+    CompressionOrder, CopyPart, DecompressOutcome, Difference, DifferenceSpec, Image, ImageFacts, ImagePart,
+    KeyMatches, KeySearch, OpenStage, OrderBy, RecoveryReport, ScanMemory, ScanStream, SegmentBytes, Shard,
+    ShardOptions, ShardStatus, SortedScan, SortedStream, TierOutcome, Unread, Written,
 };
 pub use statistics::{Answered, Fact, Facts};

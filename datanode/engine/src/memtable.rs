@@ -4,6 +4,7 @@
 
 mod convert;
 mod findings;
+mod commits;
 mod look_up;
 
 mod keys;
@@ -20,6 +21,7 @@ use arrow::error::ArrowError;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CommandId, TransactionId, Ts};
 
+pub use self::commits::VersionedRows;
 use self::convert::SchemaConversion;
 use self::findings::Findings;
 pub use self::findings::Reading;

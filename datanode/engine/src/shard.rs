@@ -52,6 +52,7 @@ mod restore;
 mod tier;
 mod piece;
 mod stream;
+mod difference;
 
 mod key_search;
 mod series_survey;
@@ -101,6 +102,7 @@ pub use self::budget::{Permit, ScanMemory};
 pub use self::capture::{Capture, ChunkForm, ImageFacts, SegmentBytes};
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};
 pub use self::copy::{ChunkCopy, CopyPart};
+pub use self::difference::{Difference, DifferenceSpec};
 pub use self::ends::OpenStage;
 pub use self::footprints::PointFilter;
 pub use self::intents::PendingAnswer;

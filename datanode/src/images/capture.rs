@@ -23,7 +23,7 @@ use crate::request::ChunkRef;
 use crate::service::{Heard, Inner};
 
 /// Chunks of a node whose reads begin at a time. Each may wait for a group commit.
-const READS_AT_ONCE: usize = 32;
+pub(super) const READS_AT_ONCE: usize = 32;
 /// Bytes of a chunk that are uploaded between two reports.
 const REPORT_BYTES: u64 = 8 << 20;
 
@@ -119,9 +119,21 @@ impl Inner {
         if let Some(earlier) = asked.earlier.as_ref().filter(|earlier| form == Some(form_of(earlier))) {
             return Ok(Need::Nothing(earlier.clone()));
         }
+        let resolved = self.commits_of_intents((&shard, reference), stages, snapshot, is_dropped).await?;
+        Ok(Need::Capture(shard, Begun { asked, resolved }))
+    }
+
+    /// Asks the record chunks of write intents for their commits (R12).
+    pub(super) async fn commits_of_intents(
+        &self,
+        (shard, reference): (&ShardHandle<Shard>, ChunkRef),
+        intents: Vec<(TransactionId, ChunkId)>,
+        snapshot: Ts,
+        is_dropped: bool,
+    ) -> Result<Vec<(TransactionId, Ts)>, Refusal> {
         let mut resolved = Vec::new();
-        for (transaction, holder) in stages {
-            match self.ask_about_stage(&shard, &[reference], (transaction, holder), snapshot).await {
+        for (transaction, holder) in intents {
+            match self.ask_about_stage(shard, &[reference], (transaction, holder), snapshot).await {
                 Ok(Heard::Outcome(Answer::Committed { commit, .. })) => resolved.push((transaction, commit)),
                 Ok(Heard::Outcome(_)) => {}
                 // Nobody tells a dropped chunk an outcome (R14), so it is lost with the holder's memory.
@@ -129,13 +141,13 @@ impl Inner {
                     return Err(Refusal::Snapshot { snapshot, reason: "it was dropped during a commit".to_owned() });
                 }
                 Ok(Heard::HolderGone) => {
-                    self.presume_aborted(&shard, reference, transaction).await?;
+                    self.presume_aborted(shard, reference, transaction).await?;
                     return Err(Refusal::Unavailable(format!("the holder of transaction {transaction} is gone")));
                 }
                 Err(refusal) => return Err(refusal.not_applied()),
             }
         }
-        Ok(Need::Capture(shard, Begun { asked, resolved }))
+        Ok(resolved)
     }
 
     /// `None` for a chunk that never had a row.

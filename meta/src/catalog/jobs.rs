@@ -101,6 +101,7 @@ impl Catalog {
         job.is_scheduled
             && (job.is_backup_policy() || self.database(job.database).is_some_and(|database| database.runs_jobs()))
             && self.setting(&restoring_setting(job.database)).is_none()
+            && (job.runs_on_standby() || !self.is_standby())
             && self.runner_of(job).is_none()
             && job.history.next_start.is_none_or(|start| start <= now || has_paused_enough(job, start, now))
     }

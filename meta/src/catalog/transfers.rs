@@ -39,6 +39,7 @@ impl Catalog {
                 return Err(Refusal::Aborted("the restore was interrupted".to_owned()));
             }
             (TransferStep::DropChunks(chunks), false) => self.drop_restored_chunks(workspace.oid, &chunks)?,
+            (TransferStep::EndResumption, false) => transfer.resumption = None,
             (TransferStep::Report(progress), _) => transfer.progress = progress,
             (TransferStep::KeepDropped(keeps), true) => {
                 transfer.forgettable = keeps.then(|| self.dropping.keys().copied().collect());
@@ -104,7 +105,7 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    fn raise_floors(&mut self, floors: Floors) -> Result<(), Refusal> {
+    pub(super) fn raise_floors(&mut self, floors: Floors) -> Result<(), Refusal> {
         let counters = &mut self.counters;
         counters.oid = counters.oid.max(floors.oid);
         counters.hypertable = counters.hypertable.max(floors.hypertable);
@@ -211,7 +212,7 @@ impl Catalog {
     }
 
     fn publish_table(&mut self, workspace: u32, wanted: Table) -> Result<(), Refusal> {
-        let Table { id, namespace, name, constraints, .. } = wanted;
+        let Table { id, namespace, name, constraints, in_sync_min, .. } = wanted;
         let loaded = self.tables.get(&id).filter(|table| workspace_of(&table.namespace) == Some(workspace));
         let loaded = Arc::clone(loaded.ok_or_else(out_of_order)?);
         if !self.has_schema(&namespace) {
@@ -224,7 +225,7 @@ impl Catalog {
             return Err(Refusal::Conflict(format!("chunk {} was moved while it was restored", chunk.id)));
         }
         self.names.remove(&name_of(&loaded));
-        self.put_table(Table { namespace, name, constraints, ..Table::clone(&loaded) });
+        self.put_table(Table { namespace, name, constraints, in_sync_min, ..Table::clone(&loaded) });
         Ok(())
     }
 }

@@ -165,7 +165,8 @@ impl Catalog {
             self.tables.get(&claim.table).is_some_and(|table| claim.schema.is_narrowed_by(&table.schema))
         };
         workspace.claims.retain(narrows);
-        if workspace.claims.is_empty() || workspace.stages.is_none() {
+        // R56: a standby's next step may drop a column of any table.
+        if (workspace.claims.is_empty() && !self.is_standby()) || workspace.stages.is_none() {
             self.close_workspace(&workspace);
         } else {
             self.put_workspace(Workspace { commit: Some(commit), ..workspace });

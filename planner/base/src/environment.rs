@@ -62,12 +62,15 @@ impl Environment {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refuses a function in a read-only transaction.
+    /// Rejects a function in a read-only transaction, and on a standby.
     pub fn check_may_write(&self, function: &str) -> Result<(), SqlError> {
-        if !self.read_only {
-            return Ok(());
-        }
-        Err(SqlError::new(READ_ONLY_SQL_TRANSACTION, format!("cannot execute {function}() in a read-only transaction")))
+        if self.read_only || self.settings().is_standby() { Err(read_only(function)) } else { Ok(()) }
+    }
+
+    /// Like [`Self::check_may_write`], for a function that only changes where or how rows are stored. A standby decides
+    /// that for itself.
+    pub fn check_may_maintain(&self, function: &str) -> Result<(), SqlError> {
+        if self.read_only { Err(read_only(function)) } else { Ok(()) }
     }
 
     pub fn tell(&self, severity: &'static str, message: String, hint: Option<&str>) {
@@ -96,6 +99,10 @@ impl Environment {
             None => Some(zone.name().to_owned()),
         }
     }
+}
+
+fn read_only(function: &str) -> SqlError {
+    SqlError::new(READ_ONLY_SQL_TRANSACTION, format!("cannot execute {function}() in a read-only transaction"))
 }
 
 #[cfg(test)]

@@ -117,7 +117,7 @@ static DEFINITIONS: &[Definition] = definitions! {
         "Ends a connection whose open transaction gets no statement for this long; 0 for no limit.";
     "idle_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
         "Ends a connection that is idle outside of a transaction for this long; 0 for no limit.";
-    "in_hot_standby" = "off", Kind::Fixed, true, "Always off: every access node takes writes.";
+    "in_hot_standby" = "off", Kind::Fixed, true, "Whether the cluster is a standby, which takes no writes.";
     "integer_datetimes" = "on", Kind::Fixed, true, "Always on: times are counted in whole microseconds.";
     "IntervalStyle" = "postgres", Kind::Enum(IntervalStyle::NAMES), true, "How intervals are written as text.";
     "lc_collate" = "C", Kind::Fixed, false, "Always C: strings sort by their bytes.";
@@ -225,6 +225,8 @@ pub struct Settings {
     pub keeps_decimals: bool,
     /// Number of calls of `set_config`, after each of which routines compile their expressions again.
     pub set_config_count: u64,
+    /// Whether the cluster was a standby when the session last looked.
+    is_standby: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -287,7 +289,22 @@ impl Settings {
         self.find(&key).ok_or_else(|| unrecognized(name))
     }
 
+    pub fn note_standby(&mut self, is_standby: bool) {
+        if std::mem::replace(&mut self.is_standby, is_standby) != is_standby {
+            self.told_for = None;
+        }
+    }
+
+    #[must_use]
+    pub fn is_standby(&self) -> bool {
+        self.is_standby
+    }
+
     fn find(&self, key: &str) -> Option<String> {
+        // Drivers tell a standby from its source by these two.
+        if self.is_standby && matches!(key, "in_hot_standby" | "transaction_read_only") {
+            return Some("on".to_owned());
+        }
         if self.transaction.as_ref().is_none_or(|saved| saved.is_autocommit)
             && key.starts_with("transaction_")
             && BY_NAME.contains_key(&*format!("default_{key}"))

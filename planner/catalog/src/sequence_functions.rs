@@ -159,7 +159,8 @@ impl SequenceFunction {
         // A read-only transaction may change a temporary sequence, unless it reads the past.
         let is_exempt =
             overlay.has_writing_caller || (overlay.past.is_none() && workspace_of(&sequence.namespace).is_some());
-        if is_exempt || matches!(self.function, Function::Current | Function::Last) {
+        if (is_exempt && !self.catalog.view.is_standby()) || matches!(self.function, Function::Current | Function::Last)
+        {
             return Ok(());
         }
         self.environment.check_may_write(&self.name)

@@ -24,6 +24,7 @@ use meridian_planner_base::role_memory::RolePool;
 use meridian_planner_base::sequences::Sequences;
 use meridian_planner_base::supervision::InheritedAccounts;
 use meridian_planner_base::table_locks::TableLocks;
+use meridian_planner_catalog::timescale::catalog_functions::archive_period;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::physical::Planner;
 use meridian_planner_logical::state::base_state;
@@ -135,7 +136,7 @@ impl GatewayContext {
         let peers = Peers { cluster: cluster.clone(), node };
         let directories =
             NodeDirectories { data: resources.data_directory.clone(), temporary: resources.temporary_files.clone() };
-        let backups = Runner { cluster: cluster.clone(), transactions: transactions.clone(), node, locations };
+        let backups = Runner::new(cluster.clone(), transactions.clone(), node, locations, archive_period);
         Ok(Arc::new(Self {
             cluster,
             transactions,

@@ -69,7 +69,7 @@ impl Session {
     pub(crate) fn environment(&self) -> Arc<Environment> {
         let statement_us = clock_us();
         let transaction_us = self.transaction.as_ref().map_or(statement_us, |open| open.started_us());
-        let format = Arc::new(self.settings().format(Some(transaction_us)));
+        let format = Arc::new(self.current_settings().format(Some(transaction_us)));
         Arc::new(Environment {
             settings: Arc::clone(&self.settings),
             notices: Arc::clone(&self.notices),
@@ -319,21 +319,37 @@ impl Session {
     ) -> Result<PlannedQuery, SqlError> {
         let snapshot = self.statement_snapshot(cancel).await?;
         let catalog = self.statement_catalog(&snapshot);
+        let planned = self.plan_through_cache(query, parameters, &catalog, cancel).await?;
+        self.check_replayed(&snapshot.view).map(|()| planned)
+    }
+
+    /// Fails if the statement names a table of a standby whose replay is stuck between a step's catalog and its rows.
+    pub(crate) fn check_replayed(&self, view: &CatalogView) -> Result<(), SqlError> {
+        if view.is_standby() && !self.named.ids().is_empty() { Ok(view.check_replayed()?) } else { Ok(()) }
+    }
+
+    async fn plan_through_cache(
+        &mut self,
+        query: &Query,
+        parameters: &[ScalarValue],
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<PlannedQuery, SqlError> {
         let environment = self.environment();
         // A cached plan must not depend on tables that only this transaction has created or changed.
         let fingerprint = query.fingerprint().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
         let Some(fingerprint) = fingerprint else {
-            return self.plan_by(&catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
+            return self.plan_by(catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
         };
         let gateway = Arc::clone(&self.gateway);
         let asked = Asked {
             fingerprint,
             parameters,
             environment: &environment,
-            catalog: &catalog,
+            catalog,
             base: &gateway.base,
             change: None,
-            takes_short_way: self.takes_short_way(&catalog),
+            takes_short_way: self.takes_short_way(catalog),
         };
         let has_failed = match self.plan_kept(&asked, cancel).await {
             Ok(Some(planned)) => return Ok(planned),
@@ -345,7 +361,7 @@ impl Session {
         };
         check(cancel)?;
         let tree = query.tree()?;
-        let planned = self.plan_by(&catalog, Arc::clone(&environment), &tree, parameters, cancel).await?;
+        let planned = self.plan_by(catalog, Arc::clone(&environment), &tree, parameters, cancel).await?;
         if has_failed {
             gateway.plans.note_failure(fingerprint);
         }

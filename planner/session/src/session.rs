@@ -250,6 +250,13 @@ impl Session {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The settings, with those that tell a standby brought up to date.
+    pub(crate) fn current_settings(&self) -> MutexGuard<'_, Settings> {
+        let (is_standby, mut settings) = (self.gateway.cluster.catalog.current().is_standby(), self.settings());
+        settings.note_standby(is_standby);
+        settings
+    }
+
     /// Parses the text of a simple Query message, which may have several statements or none, or of a Parse message.
     ///
     /// A statement with a cached plan or binding is not parsed, since both are found by the text.
@@ -366,12 +373,12 @@ impl Session {
 
     /// All parameters that a client is told when it connects.
     pub fn reported_parameters(&self) -> Vec<(String, String)> {
-        self.settings().reported()
+        self.current_settings().reported()
     }
 
     /// Parameters that changed since the client was last told their values.
     pub fn take_changed_parameters(&mut self) -> Vec<(String, String)> {
-        self.settings().take_changed()
+        self.current_settings().take_changed()
     }
 
     #[must_use]

@@ -50,12 +50,12 @@ impl Session {
     }
 
     pub(crate) fn show(&mut self, name: &str) -> Result<Outcome, SqlError> {
-        let value = self.settings().get(name)?;
+        let value = self.current_settings().get(name)?;
         texts(show_columns(name), vec![vec![value]], "SHOW")
     }
 
     pub(crate) fn show_all(&mut self) -> Result<Outcome, SqlError> {
-        let all = self.settings().all();
+        let all = self.current_settings().all();
         let rows = all.into_iter().map(|setting| vec![setting.name, setting.value, setting.description.to_owned()]);
         texts(show_all_columns(), rows.collect(), "SHOW")
     }

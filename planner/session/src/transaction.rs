@@ -189,7 +189,7 @@ impl Session {
     }
 
     pub(crate) fn check_may_write(&self, what: &str) -> Result<(), SqlError> {
-        if self.is_read_only() {
+        if self.is_read_only() || self.gateway.cluster.catalog.current().is_standby() {
             return Err(SqlError::new(
                 READ_ONLY_SQL_TRANSACTION,
                 format!("cannot execute {what} in a read-only transaction"),
@@ -332,6 +332,9 @@ impl Session {
             None => cancellable(cancel, self.gateway.transactions.snapshot(meta_deadline())).await?,
         };
         self.check_workspaces()?;
+        if keeps && self.transaction.as_ref().is_some_and(|open| open.snapshot.is_none()) {
+            view.check_replayed()?;
+        }
         let mut command = CommandId(0);
         if let Some(open) = &mut self.transaction {
             open.settle();

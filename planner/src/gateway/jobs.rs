@@ -35,6 +35,8 @@ pub(super) async fn run(context: Arc<GatewayContext>, closing: CancellationToken
     tokio::select! {
         () = context.backups.announce_start().then(|()| std::future::pending::<()>()) => {}
         () = context.backups.expire_restores_for_ever() => {}
+        () = context.backups.archive_for_ever().boxed() => {}
+        () = context.backups.follow_for_ever().boxed() => {}
         () = follow_leases(&context, &mut tasks, &closing) => {}
         () = async { closing.cancelled().await; sleep(drain).await } => {}
     }

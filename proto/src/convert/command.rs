@@ -289,6 +289,8 @@ impl From<Command> for wire::Command {
             Command::DropRole { role } => Wire::DropRole(role.0),
             Command::ChangeAccess { object, change } => Wire::ChangeAccess(change_access(object, change)),
             Command::RaiseVersion(version) => Wire::RaiseVersion(version.0),
+            Command::ExpectSetting { name, value } => Wire::ExpectSetting(wire::SetSetting { name, value }),
+            Command::Replay(replay) => Wire::Replay(replay.into()),
             Command::Rehearsal => Wire::Rehearsal(true),
             Command::AllocateProducer => Wire::AllocateProducer(wire::AllocateProducer {}),
             Command::ExtendOracle { upto } => Wire::ExtendOracle(wire::ExtendOracle { upto: upto.0 }),
@@ -406,6 +408,8 @@ impl TryFrom<wire::Command> for Command {
                 Self::ChangeAccess { object, change }
             }
             Wire::RaiseVersion(version) => Self::RaiseVersion(ClusterVersion(version)),
+            Wire::ExpectSetting(wire::SetSetting { name, value }) => Self::ExpectSetting { name, value },
+            Wire::Replay(replay) => Self::Replay(replay.try_into()?),
             Wire::Rehearsal(_) => Self::Rehearsal,
             Wire::AllocateProducer(_) => Self::AllocateProducer,
             Wire::ExtendOracle(extend) => Self::ExtendOracle { upto: Ts(extend.upto) },

@@ -3,7 +3,7 @@
 use super::{ConvertError, convert_all, into_all, required};
 use crate::ids::{ChunkId, Ts};
 use crate::time::TimeUs;
-use crate::transfer::{Floors, Resumption, Transfer, TransferKind, TransferProgress, TransferStep};
+use crate::transfer::{CatalogReplay, Floors, Resumption, Transfer, TransferKind, TransferProgress, TransferStep};
 use crate::wire;
 use crate::wire::transfer_step::Step;
 
@@ -70,6 +70,7 @@ impl From<TransferStep> for wire::TransferStep {
             TransferStep::Publish(objects) => Step::Publish(wire::PublishObjects { objects: into_all(objects) }),
             TransferStep::DropChunks(chunks) => Step::DropChunks(wire::RestoredChunks { chunks: into_all(chunks) }),
             TransferStep::Discard => Step::Discard(true),
+            TransferStep::EndResumption => Step::EndResumption(true),
         };
         Self { step: Some(step) }
     }
@@ -95,6 +96,24 @@ impl TryFrom<wire::TransferStep> for TransferStep {
             Step::Publish(publish) => Self::Publish(convert_all(publish.objects)?),
             Step::DropChunks(dropped) => Self::DropChunks(dropped.chunks.into_iter().map(ChunkId).collect()),
             Step::Discard(_) => Self::Discard,
+            Step::EndResumption(_) => Self::EndResumption,
         })
+    }
+}
+
+impl From<CatalogReplay> for wire::CatalogReplay {
+    fn from(CatalogReplay { floors, removed, changed }: CatalogReplay) -> Self {
+        let Floors { timestamp, oid, hypertable, job } = floors;
+        Self { removed: into_all(removed), changed: into_all(changed), oid, hypertable, job, timestamp: timestamp.0 }
+    }
+}
+
+impl TryFrom<wire::CatalogReplay> for CatalogReplay {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::CatalogReplay) -> Result<Self, ConvertError> {
+        let wire::CatalogReplay { removed, changed, oid, hypertable, job, timestamp } = wire;
+        let floors = Floors { timestamp: Ts(timestamp), oid, hypertable, job };
+        Ok(Self { floors, removed: convert_all(removed)?, changed: convert_all(changed)? })
     }
 }

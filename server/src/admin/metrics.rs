@@ -1,6 +1,9 @@
 //! Figures in Prometheus' text form. A node has only the metrics of its roles.
 
 use meridian_client::cluster::CatalogView;
+use meridian_planner::archive_period;
+use meridian_proto::TimeUs;
+use meridian_proto::archive::{ARCHIVE_HEAD, StepName, last_replayed};
 use meridian_proto::catalog::NodeState;
 use meridian_proto::durations::{BOUNDS_US, Durations};
 use meridian_proto::transfer::LAST_BACKUP;
@@ -198,6 +201,24 @@ impl Families {
             let age_s = (now_us() - us).max(0) / 1_000_000;
             self.gauge("meridian_backup_age_seconds", "Age of the state in the last backup.", age_s as f64);
         }
+        self.add_archive(catalog);
+    }
+
+    fn add_archive(&mut self, catalog: &CatalogView) {
+        let age_s = |time: TimeUs| ((now_us() - time.0).max(0) / 1_000_000) as f64;
+        let policy = catalog.jobs().find(|job| job.is_backup_policy() && job.is_scheduled && !catalog.is_standby());
+        let period_s = policy.and_then(|job| archive_period(job)).unwrap_or_default().as_secs_f64();
+        self.gauge(
+            "meridian_archive_period_seconds",
+            "Time between two steps of the archive; 0 without one.",
+            period_s,
+        );
+        let head = catalog.setting(ARCHIVE_HEAD).and_then(StepName::parse);
+        let help = "Age of the state in the archive's last step; 0 before the first.";
+        self.gauge("meridian_archive_age_seconds", help, head.map_or(0.0, |head| age_s(head.time)));
+        let replayed = last_replayed(|name| catalog.setting(name)).filter(|_| catalog.is_standby());
+        let help = "Age of the state that a standby shows; 0 on any other cluster.";
+        self.gauge("meridian_standby_lag_seconds", help, replayed.map_or(0.0, age_s));
     }
 
     fn add_data(&mut self, data: &wire::DataUsage, shards: &[wire::ShardStatus]) {

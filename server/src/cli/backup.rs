@@ -1,6 +1,9 @@
 //! `meridian backup`. `take` and `drop` ask an access node; `list` and `verify` read the stores, without a cluster.
 
+use std::collections::BTreeMap;
+
 use clap::Subcommand;
+use meridian_backup::{ArchiveReport, tell_time, verify_archive};
 use meridian_proto::transfer::TransferKind;
 use meridian_proto::{Refusal, TimeUs};
 use meridian_store::{Backup, Depth, Store};
@@ -46,7 +49,7 @@ pub enum BackupVerb {
     /// Check that the store has every file of a backup, in its size; needs no cluster
     #[command(after_help = "Example: meridian backup verify before-migration --full --config an1.toml")]
     Verify {
-        /// The backup; without it, all
+        /// The backup; without it, all backups and the archive
         #[arg(value_name = "NAME")]
         backup: Option<String>,
         /// Also read every byte
@@ -116,13 +119,35 @@ async fn verify(config: &ConfigArgs, name: Option<&str>, depth: Depth) -> Result
         flaws.iter().try_for_each(|flaw| print_line(&format!("  {flaw}")))?;
         flawed += usize::from(!flaws.is_empty());
     }
+    let flawed_archives = if name.is_none() { verify_archives(&found, depth).await? } else { 0 };
     found.check_descriptors()?;
     match (found.backups.len(), name) {
         (0, Some(name)) => Err(Failure::failed(format!("backup \"{name}\" does not exist"))),
         (0, None) => Err(Failure::failed("there is no backup")),
         (all, _) if flawed > 0 => Err(Failure::failed(format!("backups that are not whole: {flawed} of {all}"))),
+        _ if flawed_archives > 0 => Err(Failure::failed(format!("archives that are not whole: {flawed_archives}"))),
         _ => Ok(()),
     }
+}
+
+/// Returns the number of archives with flaws.
+async fn verify_archives(found: &Found, depth: Depth) -> Result<usize, Failure> {
+    let archived = found.backups.iter().filter(|(_, backup)| backup.step().is_some());
+    let archives: BTreeMap<_, _> = archived
+        .map(|(store, backup)| ((backup.cluster.to_string(), store.url()), store.archive(backup.cluster)))
+        .collect();
+    let mut flawed = 0;
+    for ((cluster, _), files) in archives {
+        let ArchiveReport { steps, flaws } = verify_archive(&files, depth).await.map_err(Failure::failed)?;
+        let times = steps.first().zip(steps.last());
+        let span = times.map(|(first, last)| format!(", from {} to {},", tell_time(first.time), tell_time(last.time)));
+        let is_whole = flaws.is_empty() && span.is_some();
+        let verdict = if is_whole { "whole" } else { "NOT whole" };
+        print_line(&format!("the archive of cluster {cluster}{} is {verdict}", span.unwrap_or_default()))?;
+        flaws.iter().try_for_each(|flaw| print_line(&format!("  {flaw}")))?;
+        flawed += usize::from(!is_whole);
+    }
+    Ok(flawed)
 }
 
 impl Found {
@@ -157,8 +182,8 @@ fn describe(backup: &Backup) -> serde_json::Value {
         "name": backup.name(),
         "cluster": backup.cluster.to_string(),
         "number": backup.number(),
-        "as_of": meridian_backup::tell_time(backup.cut().time),
-        "finished": meridian_backup::tell_time(TimeUs(backup.descriptor.finished)),
+        "as_of": tell_time(backup.cut().time),
+        "finished": tell_time(TimeUs(backup.descriptor.finished)),
         "chunks": backup.descriptor.chunks,
         "bytes": backup.descriptor.bytes,
         "bytes_sent": backup.descriptor.bytes_sent,

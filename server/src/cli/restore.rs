@@ -12,12 +12,13 @@ The cluster's nodes read the backup from their backup.url or restore.url.
 Examples:
   meridian restore
   meridian restore --backup before-migration --replication-factor 1
+  meridian restore --standby
   meridian restore --database shop --new-name shop_old
   meridian restore --as-of '2027-01-05 12:02+00' --to postgresql://meridian@10.0.0.1:5433/meridian";
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// The backup; without this and --as-of, the newest one
+    /// The backup; without this and --as-of, the newest state in the store
     #[arg(long, value_name = "NAME", conflicts_with = "as_of")]
     backup: Option<String>,
     /// The point in time; in UTC unless it names a zone
@@ -38,6 +39,9 @@ pub struct RestoreArgs {
     /// Leave out damaged and unreadable chunks, and name their tables and times
     #[arg(long)]
     skip_damaged: bool,
+    /// Go on following the store's archive, and take no writes until pg_promote()
+    #[arg(long, conflicts_with_all = ["as_of", "database", "skip_damaged"])]
+    standby: bool,
     #[command(flatten)]
     node: AccessNode,
 }
@@ -51,6 +55,7 @@ pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
         ("database", args.database.clone()),
         ("new_name", args.new_name.clone()),
         ("skip_damaged", args.skip_damaged.then(|| true.to_string())),
+        ("standby", args.standby.then(|| true.to_string())),
     ];
     if args.database.is_some() {
         return args.node.call(TransferKind::DatabaseRestore, "restore_database", &arguments);

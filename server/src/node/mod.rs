@@ -238,6 +238,7 @@ impl Node {
             let data = data::start(self, cluster.clone()).await?;
             self.services.add(data.service());
             self.services.add(data.replication_service());
+            self.services.add(data.archive_service(self.config.locations.clone()));
             self.services.add(data.images_service(self.config.locations.clone()));
             self.channels.set_data_node(&self.addresses.cluster_advertised, data.local());
             self.health.watch_data(data.trouble());

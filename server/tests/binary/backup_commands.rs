@@ -409,6 +409,34 @@ async fn the_commands_of_the_manual_work() {
     nodes[0].connect().await.wait_for(resumed, &["1"]).await;
 }
 
+#[tokio::test]
+#[ignore = "second suite: needs psql"]
+async fn the_commands_of_the_archives_page_work() {
+    let (page, desk) = (crate::common::read_document("docs/operating/archive.md"), Desk::new());
+    let ((source, sql), standby) = (desk.filled().await, desk.node());
+    let (mut node, mut time) = (&source, String::new());
+    for (heading, language, code) in blocks(&page) {
+        match (heading, language) {
+            ("Restore the moment before a mistake", _) => {
+                time = blunder(&sql).await;
+                sql.run("DROP TABLE conditions").await;
+            }
+            ("Run a standby", "sh") => {
+                sql.run("ALTER TABLE conditions_old RENAME TO conditions").await;
+                sql.run("SELECT pg_switch_wal()").await;
+                node = &standby;
+            }
+            _ => {}
+        }
+        let code = code.replace("2027-01-05 12:02+00", &time);
+        let run: fn(&Node, &Path, &str) -> Output = if language == "sql" { psql } else { shell };
+        let output = run(node, desk.folder.path(), &code);
+        assert_eq!(output.code, Some(0), "{code}: {output:?}");
+        sql.wait_for("SELECT name FROM meridian_information.backups WHERE is_own", &["backup-1"]).await;
+    }
+    assert_eq!(standby.connect().await.one(&format!("{SUM} WHERE NOT pg_is_in_recovery()")).await, WHOLE);
+}
+
 /// Runs commands in which the manual's access node is `node`.
 fn shell(node: &Node, folder: &Path, code: &str) -> Output {
     let code = code.replace("postgresql://meridian@10.0.0.1:5433/meridian", &url(node));

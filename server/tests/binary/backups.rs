@@ -1,5 +1,7 @@
 //! Backups and restores: what comes back is what was there at one moment.
 
+mod archive;
+mod archive_judge;
 mod definitions;
 mod faults;
 mod credentials;

@@ -11,8 +11,8 @@ use crate::common::{Cluster, Node, documents, read_document, repository, run};
 
 const TUTORIAL: &str = "docs/start/tutorial.md";
 const TROUBLESHOOTING: &str = "docs/operating/troubleshooting.md";
-/// Its blocks need disasters between them. `backup_commands` causes these, and runs the blocks.
-const BACKUPS: &str = "docs/operating/backup.md";
+/// Their blocks need disasters between them. `backup_commands` causes these, and runs the blocks.
+const DISASTERS: [&str; 2] = ["docs/operating/backup.md", "docs/operating/archive.md"];
 /// Pages whose examples keep two copies.
 const ON_TWO_DATA_NODES: [&str; 2] = ["docs/concepts/schema.md", "docs/operating/operations.md"];
 
@@ -38,7 +38,7 @@ fn the_tutorial_prints_what_it_shows() {
 #[ignore = "second suite: needs psql"]
 fn all_other_pages_print_what_they_show() {
     let paths = documents().into_iter().map(|path| path.display().to_string());
-    let paths = paths.filter(|path| ![TUTORIAL, BACKUPS].contains(&path.as_str()));
+    let paths = paths.filter(|path| path != TUTORIAL && !DISASTERS.contains(&path.as_str()));
     let paths: Vec<String> = paths.filter(|path| !examples(&read_document(path)).is_empty()).collect();
     assert!(paths.iter().any(|path| path == TROUBLESHOOTING), "{paths:?}");
     let faults = paths.iter().flat_map(|path| faults_of(path, tempfile::tempdir().unwrap().path()));

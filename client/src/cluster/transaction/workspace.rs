@@ -44,6 +44,9 @@ impl Transactions {
             let before = cluster.catalog.current();
             let (snapshot, version) = cluster.meta.timestamp(deadline).await?;
             let view = cluster.catalog.wait_for(version, deadline).await?;
+            if self.wait_for_replay(&view, deadline).await {
+                continue;
+            }
             let is_ahead = view.version() > version && !view.has_definitions_of(&before);
             if !is_ahead && !self.inner.apply_decided(&view, snapshot).await? {
                 return Ok((snapshot, version, self.scope.map(|id| view.of_database(id)).unwrap_or(view)));

@@ -55,6 +55,12 @@ pub enum Bug {
     StoredTimesForgotten,
     /// R46: a search for keys passes for the latest state although it has met a change that it does not see.
     UnseenChangesIgnored,
+    /// R53: a step lacks the rows that its tombstones name, but that their statements did not see.
+    SurvivorsNotArchived,
+    /// R53: a step does not raise `max_read` of a chunk that has not changed.
+    IdleChunkNotFenced,
+    /// R53: a step trusts the list of tombstones although a purge has passed its start.
+    PurgedTombstonesNotArchived,
 }
 
 /// Plants a bug in all replicas of this thread.

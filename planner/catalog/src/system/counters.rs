@@ -1,4 +1,5 @@
-//! The views that count rows and transactions for tables and databases. They add up the counts of all live nodes.
+//! The views that count rows and transactions for tables and databases, and the archive's steps. They add up the
+//! counts of all live nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use datafusion::common::Result;
 use futures::StreamExt;
 use meridian_planner_base::errors::external;
 use meridian_proto::TableId;
+use meridian_proto::archive::{ARCHIVE_FAILURES, ARCHIVE_HEAD, ArchiveFailures, StepName};
 use meridian_proto::database::Database;
 use meridian_proto::wire::{DatabaseUsage, TableUsage, UsageResponse};
 use tokio::time::{Instant, timeout_at};
@@ -21,12 +23,16 @@ use crate::usage::tables_of;
 
 const DATABASES: &str = "pg_stat_database";
 const ALL_TABLES: &str = "pg_stat_all_tables";
-pub(super) const VIEWS: [&str; 3] = [DATABASES, ALL_TABLES, "pg_stat_user_tables"];
+const ARCHIVER: &str = "pg_stat_archiver";
+pub(super) const VIEWS: [&str; 4] = [ARCHIVER, DATABASES, ALL_TABLES, "pg_stat_user_tables"];
 /// Longest wait for the sizes of all tables. A table with an unavailable chunk has no size.
 const SIZES_WAIT: Duration = Duration::from_secs(3);
 const TABLES_AT_A_TIME: usize = 32;
 
 pub(super) async fn read(definition: &Definition, catalog: StatementCatalog) -> Result<RecordBatch> {
+    if definition.name == ARCHIVER {
+        return batch(definition, &[archiver_row(&catalog)]);
+    }
     let nodes: Vec<UsageResponse> = catalog.usage_of_all().await.into_iter().map(|(_, usage)| usage).collect();
     if definition.name != DATABASES {
         return batch(definition, &table_rows(&catalog, &nodes, definition.name == ALL_TABLES).await);
@@ -39,6 +45,21 @@ pub(super) async fn read(definition: &Definition, catalog: StatementCatalog) -> 
         database_row(database, &nodes, sessions.iter().filter(|of| of.database == database.id.wire()).count())
     };
     batch(definition, &catalog.view.databases().map(|database| row(database)).collect::<Vec<_>>())
+}
+
+fn archiver_row(catalog: &StatementCatalog) -> Named {
+    let head = catalog.view.setting(ARCHIVE_HEAD).and_then(StepName::parse);
+    let failures = catalog.view.setting(ARCHIVE_FAILURES).and_then(ArchiveFailures::parse);
+    let mut row = numbers([
+        ("archived_count", head.map_or(0, |head| head.number)),
+        ("failed_count", failures.as_ref().map_or(0, |failures| failures.count)),
+    ]);
+    row.extend([
+        ("last_archived_wal", head.map(|head| head.to_string()).into()),
+        ("last_archived_time", head.map(|head| Value::Time(head.time.0)).into()),
+        ("last_failed_time", failures.map(|failures| Value::Time(failures.time.0)).into()),
+    ]);
+    row
 }
 
 fn database_row(database: &Database, nodes: &[UsageResponse], session_count: usize) -> Named {

@@ -6,10 +6,11 @@ use std::time::UNIX_EPOCH;
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_proto::archive::{STANDBY_PAUSE, last_replayed};
 use meridian_proto::role::MONITOR;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, OBJECT_NOT_IN_PREREQUISITE_STATE};
 
-use super::call::Gives::{Flag, Integer, Of, Texts};
+use super::call::Gives::{Flag, Integer, Of, Texts, Time};
 use super::call::Parameter::Number;
 use super::call::{Arguments, Context, Function, Run, strict};
 use super::information_schema::{length, numeric, octets, second_digits};
@@ -22,8 +23,16 @@ const DEFAULT_TABLESPACE: u32 = 1663;
 const FIRST_XID: u64 = 3;
 
 pub(super) static TOOL_FUNCTIONS: &[Function] = &[
-    strict("pg_is_wal_replay_paused", &[], 0, Flag, |_, _| {
-        Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, "recovery is not in progress"))
+    strict("pg_is_wal_replay_paused", &[], 0, Flag, |context, _| {
+        let view = &context.objects.catalog.view;
+        if !view.is_standby() {
+            return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, "recovery is not in progress"));
+        }
+        Ok(view.setting(STANDBY_PAUSE).is_some().into())
+    }),
+    strict("pg_last_xact_replay_timestamp", &[], 0, Time, |context, _| {
+        let time = last_replayed(|name| context.objects.catalog.view.setting(name));
+        Ok(time.map_or(Value::Null, |time| Value::Time(time.0)))
     }),
     // Tools compare it with an earlier value to learn whether an object may have changed.
     strict("_catalog_xmin", &[Number], 1, Of(CatalogType::Xid), |context, _| {

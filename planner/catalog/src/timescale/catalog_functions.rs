@@ -7,6 +7,7 @@ mod ages;
 mod arguments;
 mod data_nodes;
 mod backups;
+mod archive;
 mod backup_policy;
 mod dimensions;
 mod hints;
@@ -41,6 +42,7 @@ use meridian_planner_syntax::calls::hidden_name;
 use meridian_proto::SqlType;
 use meridian_proto::command::{Command, Reply};
 
+pub use self::backup_policy::archive_period;
 pub use self::chunk_lists::time_bound;
 use self::policies::Policy;
 pub use self::policies::{batches_of, call_of, default_policy, refresh_of_job};
@@ -72,7 +74,7 @@ enum Returns {
     Int8,
     Bool,
     Void,
-    /// A record, as text.
+    /// A text, or a record as text.
     Record,
     /// The rows of a set, as an array of texts.
     List,
@@ -164,6 +166,10 @@ const FUNCTIONS: &[Function] = &[
     function("add_backup_policy", Returns::Int4, |call| backup_policy::add(call).boxed()),
     function("remove_backup_policy", Returns::Void, |call| backup_policy::remove(call).boxed()),
     procedure("policy_backup", |call| backup_policy::run(call).boxed()),
+    function("pg_switch_wal", Returns::Record, |call| archive::switch_wal(call).boxed()),
+    function("pg_promote", Returns::Bool, |call| archive::promote(call).boxed()),
+    function("pg_wal_replay_pause", Returns::Void, |call| archive::pause_replay(true, call).boxed()),
+    function("pg_wal_replay_resume", Returns::Void, |call| archive::pause_replay(false, call).boxed()),
 ];
 
 /// The function of that name for a statement; `None` for other names.

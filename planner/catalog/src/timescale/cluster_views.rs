@@ -10,6 +10,10 @@ use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::types::row_schema;
 use meridian_proto::SqlType::{self, Bool, Int2, Int8, Text, Timestamptz};
+use meridian_proto::archive::{
+    ARCHIVE_FAILURES, ARCHIVE_HEAD, ArchiveFailures, STANDBY_ERROR, STANDBY_SOURCE, StandbySource, StepName,
+    last_replayed,
+};
 use meridian_proto::catalog::{Chunk, Node, NodeState, Table};
 use meridian_proto::series::SeriesReason;
 use meridian_proto::transfer::LAST_BACKUP;
@@ -40,7 +44,7 @@ pub(crate) struct ClusterView {
     rows: fn(StatementCatalog) -> ReadRows,
 }
 
-pub(crate) const CLUSTER_VIEWS: [ClusterView; 17] = [
+pub(crate) const CLUSTER_VIEWS: [ClusterView; 18] = [
     ClusterView {
         oid: 15_969,
         schema: TIMESCALEDB_EXPERIMENTAL,
@@ -96,6 +100,13 @@ pub(crate) const CLUSTER_VIEWS: [ClusterView; 17] = [
         name: "backup_progress",
         columns: progress_columns,
         rows: |catalog| async move { progress_rows(&catalog) }.boxed(),
+    },
+    ClusterView {
+        oid: 15_960,
+        schema: MERIDIAN_INFORMATION,
+        name: "archive",
+        columns: archive_columns,
+        rows: |catalog| async move { Ok(archive_rows(&catalog)) }.boxed(),
     },
     ClusterView {
         oid: 15_981,
@@ -388,6 +399,31 @@ async fn damage_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
         Some(row)
     };
     Ok(placement.damaged.iter().filter_map(row).collect())
+}
+
+fn archive_columns() -> Columns {
+    vec![
+        ("last_archived", Timestamptz),
+        ("archive_error", Text),
+        ("standby_of", Text),
+        ("last_replayed", Timestamptz),
+        ("replay_error", Text),
+    ]
+}
+
+/// Errors name the store, so only superusers see them.
+fn archive_rows(catalog: &StatementCatalog) -> Vec<Row> {
+    let setting = |name: &str| catalog.view.setting(name);
+    let archived = setting(ARCHIVE_HEAD).and_then(StepName::parse).map(|head| head.time);
+    let failure = setting(ARCHIVE_FAILURES).and_then(ArchiveFailures::parse).filter(|last| Some(last.time) > archived);
+    let error = |error: Option<String>| ScalarValue::Utf8(error.filter(|_| catalog.actor.is_superuser));
+    vec![vec![
+        optional_time(archived.map(|time| time.0)),
+        error(failure.map(|failure| failure.error)),
+        ScalarValue::Utf8(setting(STANDBY_SOURCE).and_then(StandbySource::parse).map(|of| of.cluster.to_string())),
+        optional_time(last_replayed(setting).map(|time| time.0)),
+        error(setting(STANDBY_ERROR).map(str::to_owned)),
+    ]]
 }
 
 fn safety_columns() -> Columns {

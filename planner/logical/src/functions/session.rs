@@ -321,7 +321,7 @@ impl ScalarUDFImpl for SessionFunction {
                 });
                 ScalarValue::Utf8(Some(name.unwrap_or_else(|| "unknown".to_owned())))
             }
-            Kind::InRecovery => ScalarValue::Boolean(Some(false)),
+            Kind::InRecovery => ScalarValue::Boolean(Some(environment.settings().is_standby())),
             Kind::Sleep => return internal_err!("pg_sleep runs asynchronously"),
             _ => return internal_err!("{} has no value", self.name),
         };

@@ -216,6 +216,7 @@ impl Session {
 
     /// Fails with 40001 if the statement must wait for a schema change.
     pub(crate) fn check_unclaimed(&self, view: &CatalogView) -> Result<(), SqlError> {
+        self.check_replayed(view)?;
         let Some(table) = self.claimed_by_other(view).and_then(|id| view.table(id)) else { return Ok(()) };
         Err(Refusal::Conflict(format!("table \"{}\" is changed by another transaction", table.name)).into())
     }

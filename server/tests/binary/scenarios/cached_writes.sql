@@ -317,10 +317,7 @@ INSERT INTO drawn VALUES (3, random(), 1), (4, random(), 1 / 0);
 --> error 22012
 
 -- A cell that fails is not drawn again, and a cell that needs a plan costs no random number.
-CREATE FUNCTION failures() RETURNS int LANGUAGE plpgsql AS $$ DECLARE count int := 0; BEGIN
-  FOR round IN 1..20 LOOP
-    BEGIN INSERT INTO drawn (n) VALUES (1 / (random() < .5)::int); EXCEPTION WHEN division_by_zero THEN count := count + 1; END;
-  END LOOP; RETURN count; END $$;
+CREATE FUNCTION failures() RETURNS int LANGUAGE plpgsql AS $$ DECLARE count int := 0; BEGIN FOR round IN 1..20 LOOP BEGIN INSERT INTO drawn (n) VALUES (1 / (random() < .5)::int); EXCEPTION WHEN division_by_zero THEN count := count + 1; END; END LOOP; RETURN count; END $$;
 SELECT setseed(0.5);
 SELECT failures();
 SELECT setseed(0.5);

@@ -7,11 +7,13 @@ use std::time::Duration;
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use meridian_backup::BackupOptions;
+use meridian_client::cluster::CatalogView;
 use meridian_pgtypes::{Format, parse_interval, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::length_us;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::job::{Action, BACKUP_POLICY, Job, JobHistory, Schedule, no_time};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INTERNAL_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{SqlType, TableId, TimeUs};
 use meridian_store::{Retention, Url};
@@ -22,23 +24,33 @@ use super::{Answer, Call, nothing};
 
 const KEEP_ALL: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 2, 0);
 const KEEP_DAILY: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 30, 0);
+const ARCHIVE_EVERY: &str = "archive_every";
+/// Each step changes the catalog, which every data node syncs.
+const ARCHIVE_PERIOD_MIN: Duration = Duration::from_millis(100);
 /// Longest wait before a failed backup is first repeated.
 const RETRY: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 0, 300_000_000_000);
 
-/// `add_backup_policy(every, keep_all, keep_daily, if_not_exists)`. Returns -1 if the cluster keeps its policy.
+/// `add_backup_policy(every, keep_all, keep_daily, if_not_exists, archive_every)`. Returns -1 if the cluster keeps
+/// its policy.
 pub(super) async fn add(mut call: Call) -> Answer {
     let runner = call.runner()?;
     let every = call.interval()?.filter(|every| length_us(*every) > 0);
     let every = every.ok_or_else(|| invalid("every must be a positive interval"))?;
     let (keep_all, keep_daily) = (call.interval()?.unwrap_or(KEEP_ALL), call.interval()?.unwrap_or(KEEP_DAILY));
-    let config = json!({ "keep_all": written(keep_all)?, "keep_daily": written(keep_daily)? }).to_string();
-    let (wanted, if_not_exists) = (retention(&config)?, call.flag()? == Some(true));
+    let mut config = json!({ "keep_all": written(keep_all)?, "keep_daily": written(keep_daily)? });
+    let if_not_exists = call.flag()? == Some(true);
+    if let Some(period) = call.interval()? {
+        config[ARCHIVE_EVERY] = written(period)?.into();
+    }
+    let config = config.to_string();
+    check_config(&config, &call.catalog.view)?;
+    let terms = |config: &str| Ok::<_, SqlError>((retention(config)?, archive_every(config)?));
     if let Some(existing) = call.backup_policy() {
         let (message, hint) = ("backup policy already exists", "Change it with alter_job, or remove it first.");
         if !if_not_exists {
             return Err(SqlError::new(DUPLICATE_OBJECT, message).with_hint(hint));
         }
-        if existing.schedule.interval == every && retention(&existing.config)? == wanted {
+        if existing.schedule.interval == every && terms(&existing.config)? == terms(&config)? {
             call.environment.tell("NOTICE", format!("{message}, skipping"), None);
         } else {
             call.environment.tell("WARNING", format!("{message} with other arguments"), Some(hint));
@@ -91,13 +103,39 @@ impl Call {
     }
 }
 
+/// The time between two steps of the archive that a backup policy asks for.
+#[must_use]
+pub fn archive_period(policy: &Job) -> Option<Duration> {
+    archive_every(&policy.config).ok()?
+}
+
+pub(super) fn check_config(config: &str, view: &CatalogView) -> Result<(), SqlError> {
+    retention(config)?;
+    if archive_every(config)?.is_some() {
+        view.cluster_version().require(ClusterVersion::SECOND, ARCHIVE_EVERY)?;
+    }
+    Ok(())
+}
+
+fn archive_every(config: &str) -> Result<Option<Duration>, SqlError> {
+    let config: Map<String, Value> = serde_json::from_str(config).unwrap_or_default();
+    let Some(period) = config.get(ARCHIVE_EVERY).filter(|period| !period.is_null()) else { return Ok(None) };
+    let period = duration_of(period).filter(|period| *period >= ARCHIVE_PERIOD_MIN);
+    period.map(Some).ok_or_else(|| invalid("archive_every must be an interval of at least 100 milliseconds"))
+}
+
+fn duration_of(interval: &Value) -> Option<Duration> {
+    u64::try_from(length_us(parse_interval(interval.as_str()?).ok()?)).ok().map(Duration::from_micros)
+}
+
 /// Reads a configuration. Both keys are needed, since a default in place of a misspelt key might drop backups.
-pub(super) fn retention(config: &str) -> Result<Retention, SqlError> {
+fn retention(config: &str) -> Result<Retention, SqlError> {
     let config: Map<String, Value> = serde_json::from_str(config).unwrap_or_default();
     let age = |key: &str| {
-        let interval = config.get(key).and_then(Value::as_str).and_then(|text| parse_interval(text).ok());
-        let us = interval.and_then(|interval| u64::try_from(length_us(interval)).ok());
-        us.map(Duration::from_micros).ok_or_else(|| invalid(&format!("{key} must be an interval that is not negative")))
+        config
+            .get(key)
+            .and_then(duration_of)
+            .ok_or_else(|| invalid(&format!("{key} must be an interval that is not negative")))
     };
     Ok(Retention { keep_all: age("keep_all")?, keep_daily: age("keep_daily")? })
 }

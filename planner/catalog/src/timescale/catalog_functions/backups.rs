@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::scalar::ScalarValue;
-use meridian_backup::{BackupOptions, DatabaseRestore, Point, Relation, Restored, Runner, TableRestore, Taken};
+use meridian_backup::{
+    BackupOptions, ClusterRestore, DatabaseRestore, Point, Relation, Restored, Runner, TableRestore, Taken,
+};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::name::Name;
@@ -44,14 +46,15 @@ pub(super) async fn remove(mut call: Call) -> Answer {
     Ok(nothing())
 }
 
-/// `restore_cluster(backup, as_of, replication_factor, cluster, skip_damaged)`
+/// `restore_cluster(backup, as_of, replication_factor, cluster, skip_damaged, standby)`
 pub(super) async fn restore_cluster(mut call: Call) -> Answer {
     let runner = call.runner()?;
     let (backup, as_of, copies) = (call.text()?, call.any_time()?, call.integer()?);
     let point = point(backup, as_of, call.text()?)?;
     let point = Point { skips_damaged: call.flag()? == Some(true), ..point };
     let copies = copies.map(u16::try_from).transpose().map_err(|_| invalid("invalid replication factor"))?;
-    call.tell_restored(runner.restore(&point, copies, rewind_progress).await?)
+    let asked = ClusterRestore { point, copies, is_standby: call.flag()? == Some(true), rewind: rewind_progress };
+    call.tell_restored(runner.restore(&asked).await?)
 }
 
 /// `restore_table(table_name, new_name, backup, as_of, cluster, database, skip_damaged)`
@@ -111,7 +114,7 @@ pub(super) async fn create_restore_point(mut call: Call) -> Answer {
     let setting = Command::SetSetting { name: format!("{RESTORE_POINT_PREFIX}{name}"), value: Some(at.to_string()) };
     call.catalog.change_now(setting).await?;
 
-    let position = text(format!("{:X}/{:X}", snapshot.0 >> 32, snapshot.0 & u64::from(u32::MAX)));
+    let position = log_position(snapshot);
     let data_nodes = call.catalog.view.data_nodes().map(|node| (text(&node.name), "data_node"));
     let nodes = [(ScalarValue::Utf8(None), "access_node")].into_iter().chain(data_nodes);
     let rows = nodes.map(|(name, kind)| record_text(&[name, text(kind), position.clone()]));
@@ -123,6 +126,11 @@ impl Call {
     pub(super) fn runner(&self) -> Result<Arc<Runner>, SqlError> {
         self.check_superuser()?;
         self.check_no_block()?;
+        self.runner_in_any_transaction()
+    }
+
+    pub(super) fn runner_in_any_transaction(&self) -> Result<Arc<Runner>, SqlError> {
+        self.check_superuser()?;
         let backups = self.catalog.backups.as_ref().ok_or_else(|| SqlError::unsupported("backups need a cluster"))?;
         Ok(Arc::clone(&backups.runner))
     }
@@ -148,12 +156,14 @@ impl Call {
         Ok((snapshot, TimeUs(clock_us())))
     }
 
-    fn tell_restored(&self, Restored { backup, as_of, tables, bytes, notices, warnings }: Restored) -> Answer {
+    fn tell_restored(&self, Restored { backup, steps, as_of, tables, bytes, notices, warnings }: Restored) -> Answer {
         let as_of = time(as_of).to_array()?;
         let as_of = meridian_pgtypes::to_text(&SqlType::Timestamptz, &as_of, 0, &self.environment.format);
         let (as_of, plural) = (as_of.unwrap_or_default(), if tables == 1 { "" } else { "s" });
-        let summary =
-            format!("restored {tables} table{plural} of {bytes} bytes from backup \"{backup}\", as of {as_of}");
+        let archive = if steps == 0 { "" } else { " and the archive" };
+        let summary = format!(
+            "restored {tables} table{plural} of {bytes} bytes from backup \"{backup}\"{archive}, as of {as_of}"
+        );
         [summary].into_iter().chain(notices).for_each(|notice| self.environment.tell("NOTICE", notice, None));
         warnings.into_iter().for_each(|warning| self.environment.tell("WARNING", warning, None));
         Ok(nothing())
@@ -169,6 +179,11 @@ fn point(backup: Option<String>, as_of: Option<TimeUs>, cluster: Option<String>)
     };
     let cluster = cluster.map(|id| id.parse().map_err(|_| unreadable(&id))).transpose()?;
     Ok(Point { backup, as_of, cluster, skips_damaged: false })
+}
+
+/// A timestamp in the form of PostgreSQL's `pg_lsn`.
+pub(super) fn log_position(snapshot: Ts) -> ScalarValue {
+    text(format!("{:X}/{:X}", snapshot.0 >> 32, snapshot.0 & u64::from(u32::MAX)))
 }
 
 fn relation(written: &str) -> Result<Relation, SqlError> {

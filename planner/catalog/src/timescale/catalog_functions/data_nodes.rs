@@ -206,7 +206,7 @@ impl Call {
 
     /// Refuses a change that ROLLBACK could not undo.
     pub(super) fn check_no_block(&self) -> Result<(), SqlError> {
-        self.environment.check_may_write(self.name)?;
+        self.environment.check_may_maintain(self.name)?;
         if self.catalog.is_in_block {
             return Err(SqlError::new(
                 ACTIVE_SQL_TRANSACTION,

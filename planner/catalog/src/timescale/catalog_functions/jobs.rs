@@ -20,7 +20,7 @@ use meridian_proto::{JobId, RoleId, SqlType, TimeUs};
 use tokio::time::Instant;
 
 use super::actions::{NewAction, check_of};
-use super::backup_policy::retention;
+use super::backup_policy::check_config;
 use super::policies::{Policy, Task, application_name, check_interval, create, full_config, new_job};
 use super::{Answer, Call, nothing, record};
 use crate::actor::role_name;
@@ -214,7 +214,7 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
         next_start = from.map(|from| schedule::after_success(&schedule, from));
     }
     if job.is_backup_policy() {
-        config.as_deref().map(retention).transpose()?;
+        config.as_deref().map(|config| check_config(config, &call.catalog.view)).transpose()?;
     }
     let action = match &job.action {
         Some(action) if check.is_some() || config.is_some() => {

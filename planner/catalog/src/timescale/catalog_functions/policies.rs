@@ -633,7 +633,10 @@ pub fn refresh_of_job(
 
 /// `CALL policy_retention(job_id, config)`
 pub(super) async fn run_call(policy: Policy, mut call: Call) -> Answer {
-    call.environment.check_may_write(call.name)?;
+    match policy {
+        Policy::Compression | Policy::Tiering => call.environment.check_may_maintain(call.name)?,
+        _ => call.environment.check_may_write(call.name)?,
+    }
     let (_, config) = (call.integer()?, call.json()?);
     let config = config.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "config must not be NULL"))?;
     Task::read(policy, &config, &call.catalog)?.run(&call.catalog, &call.environment).await?;

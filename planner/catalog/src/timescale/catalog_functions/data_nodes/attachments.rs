@@ -119,7 +119,7 @@ impl Call {
 
     /// Answers the number of tables, without the continuous aggregates that follow one of them.
     async fn alter_tables(&self, tables: Vec<TableId>, change: TableChange, force: bool) -> Answer {
-        self.environment.check_may_write(self.name)?;
+        self.environment.check_may_maintain(self.name)?;
         let follows = |id: TableId| self.catalog.aggregate_in(id).is_some_and(|of| tables.contains(&of.source.id));
         let count = i32::try_from(tables.iter().filter(|id| !follows(**id)).count()).unwrap_or(i32::MAX);
         self.catalog.change(Command::Placement(PlacementCommand::AlterTables { tables, change, force })).await?;

@@ -1,0 +1,259 @@
+//! Appends steps to the continuous archive (R54). Any access node may write one. The catalog's head decides which of
+//! two steps with the same parent counts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_client::cluster::CatalogView;
+use meridian_proto::archive::{ARCHIVE_HEAD, ARCHIVE_START, StepName};
+use meridian_proto::release::ClusterVersion;
+use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_FILE};
+use meridian_proto::time_mark::TimeMark;
+use meridian_proto::transfer::{LAST_BACKUP, TransferKind};
+use meridian_proto::wire::{CatalogCheckpoint, StepDescriptor};
+use meridian_proto::{Refusal, TimeUs, Ts};
+use meridian_store::{ARCHIVE_FORMAT_VERSION, ArchiveFiles, step_nonce};
+use prost::Message;
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use crate::cut::Cut;
+use crate::runner::{Runner, deadline, expect, set, unset, with_hint};
+use crate::step::{ArchivedStep, StepCatalog, unplaced};
+
+/// Age of the head at which an idle cluster writes a step, to show that the archive is alive.
+const IDLE_STEP_US: i64 = 60_000_000;
+/// Attempts at a step however long they take. Quick ones are repeated for as long as a failover may last.
+const ATTEMPTS_MIN: usize = 3;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StepReason {
+    /// The step is left out if nothing has changed.
+    Period,
+    Request,
+    /// The step may begin a chain, and has its own checkpoint, so that all earlier ones can expire.
+    Backup {
+        marks_from: Ts,
+    },
+}
+
+/// One attempt at a step.
+struct StepWriter<'a> {
+    runner: &'a Runner,
+    files: &'a ArchiveFiles,
+    reason: StepReason,
+    /// The view that names the head.
+    view: Arc<CatalogView>,
+    /// `None` if the step begins a chain.
+    head: Option<ArchivedStep>,
+}
+
+impl Runner {
+    /// Whether the backup policy asks for an archive, even if it is paused.
+    pub(crate) fn has_archive(&self, view: &CatalogView) -> bool {
+        view.jobs().any(|job| job.is_backup_policy() && (self.archive_period)(job).is_some())
+            && !view.is_standby()
+            && view.cluster_version() >= ClusterVersion::SECOND
+    }
+
+    /// The time between two steps; `None` while the archive is off or paused.
+    pub(crate) fn step_period(&self, view: &CatalogView) -> Option<Duration> {
+        let policy = view.jobs().find(|job| job.is_backup_policy() && job.is_scheduled)?;
+        (self.archive_period)(policy).filter(|_| self.has_archive(view))
+    }
+
+    /// Returns when all earlier commits are in the archive, with the cut of the new step.
+    pub async fn archive_now(&self) -> Result<TimeMark, Refusal> {
+        if !self.has_archive(&*self.cluster.confirmed_view(deadline()).await?) {
+            let hint = "Give the backup policy an archive_every.".to_owned();
+            return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, "the archive is not enabled".to_owned(), hint));
+        }
+        self.wait_for_first_backup().await?;
+        Ok(self.write_step(StepReason::Request).await?.0.mark)
+    }
+
+    /// Steps restore nothing without the backup before them.
+    async fn wait_for_first_backup(&self) -> Result<(), Refusal> {
+        let mut until = deadline();
+        while Instant::now() < until {
+            let view = self.cluster.catalog.current();
+            if has_first_backup(&view) {
+                return Ok(());
+            }
+            if is_backup_running(&view) {
+                until = deadline();
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        Err(no_first_backup())
+    }
+
+    /// Takes a cut, and returns it with the step that has its state.
+    pub(crate) async fn write_step(&self, reason: StepReason) -> Result<(Cut, StepName), Refusal> {
+        let mut last_step = self.last_step.lock().await;
+        let (store, cluster) = self.open_mounted().await?;
+        let (files, until, mut attempts) = (store.archive(cluster), deadline(), 0);
+        loop {
+            attempts += 1;
+            match self.try_step(&files, reason, &mut last_step).await {
+                Err(error) if may_pass(&error) && (attempts < ATTEMPTS_MIN || Instant::now() < until) => {
+                    debug!(%error, "the archive takes a new cut");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                written => return written,
+            }
+        }
+    }
+
+    /// Makes the next backup begin a new chain.
+    pub(crate) async fn end_chain(&self, view: &CatalogView) -> Result<(), Refusal> {
+        if view.setting(ARCHIVE_START).is_some() {
+            self.change_catalog(vec![expect(view, ARCHIVE_START), unset(ARCHIVE_START)]).await?;
+        }
+        Ok(())
+    }
+
+    async fn try_step(
+        &self,
+        files: &ArchiveFiles,
+        reason: StepReason,
+        last_step: &mut Option<ArchivedStep>,
+    ) -> Result<(Cut, StepName), Refusal> {
+        let view = self.cluster.confirmed_view(deadline()).await?;
+        let name = head_of(&view).filter(|_| view.setting(ARCHIVE_START).is_some());
+        if last_step.as_ref().map(|step| step.name) != name {
+            *last_step = match name {
+                Some(name) => read_head(files, name, last_step.as_ref()).await?,
+                None => None,
+            };
+        }
+        let marks_from = match reason {
+            StepReason::Backup { marks_from } => marks_from,
+            _ if last_step.is_some() => Ts(u64::MAX),
+            _ => {
+                self.end_chain(&view).await?;
+                return Err(no_first_backup());
+            }
+        };
+        // The cut is taken after the head is known, and so lies above the head's.
+        let cut = self.cut(marks_from).await?;
+        let step = StepWriter { runner: self, files, reason, view, head: last_step.clone() }.write(&cut).await?;
+        Ok((cut, last_step.insert(step).name))
+    }
+}
+
+impl StepWriter<'_> {
+    /// Returns the new head.
+    async fn write(self, cut: &Cut) -> Result<ArchivedStep, Refusal> {
+        let (name, catalog) = (self.name(cut)?, Arc::new(StepCatalog::new(cut.catalog(unplaced)?)));
+        let descriptor = StepDescriptor {
+            format: ARCHIVE_FORMAT_VERSION,
+            name: name.to_string(),
+            cut: Some(TimeMark { time: name.time, ..cut.mark }.into()),
+            ..StepDescriptor::default()
+        };
+        let mut step = ArchivedStep { name, descriptor, checkpoint: Arc::clone(&catalog), catalog };
+        if let Some(head) = &self.head {
+            (step.descriptor.objects, step.descriptor.tables) =
+                self.runner.write_differences(head, cut, self.files.key_id()).await?;
+            let changes = step.catalog.changes_since(&head.catalog);
+            let is_idle = changes.is_empty() && step.descriptor.objects.is_empty();
+            if is_idle && self.reason == StepReason::Period && name.time.0 - head.name.time.0 < IDLE_STEP_US {
+                return Ok(head.clone());
+            }
+            step.descriptor.since = head.cut().snapshot.0;
+            step.descriptor.last_removal =
+                if head.catalog.loses_name_by(&changes) { name.number } else { head.descriptor.last_removal };
+        }
+        self.store_catalog(&mut step).await?;
+        self.publish(&step).await.map(|()| step)
+    }
+
+    fn name(&self, cut: &Cut) -> Result<StepName, Refusal> {
+        let last = head_of(&self.view);
+        Ok(StepName {
+            number: last.map_or(1, |last| last.number + 1),
+            // The clocks of two access nodes may differ.
+            time: self.head.as_ref().map_or(cut.mark.time, |head| cut.mark.time.max(TimeUs(head.name.time.0 + 1))),
+            nonce: step_nonce()?,
+            parent: self.head.as_ref().map_or(0, |head| head.name.nonce),
+            origin: cut.view.timeline().tip(),
+        })
+    }
+
+    /// Writes a checkpoint once the changes since the last one have cost as much as a new one would.
+    async fn store_catalog(&self, step: &mut ArchivedStep) -> Result<(), Refusal> {
+        if let Some(head) = self.head.as_ref().filter(|_| !matches!(self.reason, StepReason::Backup { .. })) {
+            let spent = head.descriptor.bytes_since_checkpoint + change_bytes(&head.descriptor);
+            if head.descriptor.checkpoint.as_ref().is_some_and(|checkpoint| spent < checkpoint.bytes) {
+                let changes = step.catalog.changes_since(&head.checkpoint);
+                step.descriptor.changed = changes.changed.into_iter().map(Into::into).collect();
+                step.descriptor.removed = changes.removed.into_iter().map(Into::into).collect();
+                step.descriptor.bytes_since_checkpoint = spent;
+                step.descriptor.checkpoint.clone_from(&head.descriptor.checkpoint);
+                step.checkpoint = Arc::clone(&head.checkpoint);
+                return Ok(());
+            }
+        }
+        let checkpoint = CatalogCheckpoint { objects: step.catalog.objects().cloned().map(Into::into).collect() };
+        step.descriptor.checkpoint = Some(self.files.write(step.name.number, &checkpoint).await?);
+        Ok(())
+    }
+
+    async fn publish(&self, step: &ArchivedStep) -> Result<(), Refusal> {
+        let objects = step.descriptor.objects.iter().filter_map(|object| object.object.as_ref());
+        // Data nodes whose share is not mounted write into the mount point without an error.
+        self.files.check_written(objects.collect()).await?;
+        self.files.write_descriptor(&step.name, &step.descriptor).await?;
+        let mut commands =
+            vec![expect(&self.view, ARCHIVE_HEAD), expect(&self.view, ARCHIVE_START), set(ARCHIVE_HEAD, step.name)];
+        commands.extend(self.head.is_none().then(|| set(ARCHIVE_START, step.name.time.0)));
+        self.runner.change_catalog(commands).await?;
+        self.files.publish(&step.name).await
+    }
+}
+
+pub(crate) fn head_of(view: &CatalogView) -> Option<StepName> {
+    view.setting(ARCHIVE_HEAD).and_then(StepName::parse)
+}
+
+/// Whether a backup was completed since the head's chain began.
+pub(crate) fn has_first_backup(view: &CatalogView) -> bool {
+    let time_in = |setting| view.setting(setting).and_then(|time| time.parse::<i64>().ok());
+    time_in(ARCHIVE_START).is_some_and(|start| time_in(LAST_BACKUP) >= Some(start))
+}
+
+pub(crate) fn is_backup_running(view: &CatalogView) -> bool {
+    view.workspaces().flat_map(|workspace| &workspace.transfer).any(|transfer| transfer.kind == TransferKind::Backup)
+}
+
+fn no_first_backup() -> Refusal {
+    Refusal::Unavailable("the archive waits for the backup that begins it".to_owned())
+}
+
+/// Also writes the head's marker, since its writer may have died first. `None` if no step can follow this one.
+async fn read_head(
+    files: &ArchiveFiles,
+    name: StepName,
+    known: Option<&ArchivedStep>,
+) -> Result<Option<ArchivedStep>, Refusal> {
+    match ArchivedStep::read(files, name, known).await {
+        Ok(head) => files.publish(&name).await.map(|()| Some(head)),
+        Err(error) if [UNDEFINED_FILE, DATA_CORRUPTED].contains(&error.sqlstate()) => {
+            warn!(%error, "the archive's last step is lost; a new backup begins the archive again");
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn change_bytes(descriptor: &StepDescriptor) -> u64 {
+    let changed = descriptor.changed.iter().map(Message::encoded_len);
+    changed.chain(descriptor.removed.iter().map(Message::encoded_len)).sum::<usize>() as u64
+}
+
+/// Whether a new cut may succeed. Requests to the store have had their own repetitions.
+pub(crate) fn may_pass(refusal: &Refusal) -> bool {
+    !matches!(refusal, Refusal::Statement { .. } | Refusal::Catalog { .. } | Refusal::Protocol(_))
+}

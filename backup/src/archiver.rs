@@ -1,0 +1,86 @@
+//! The background work of the continuous archive: a step in each period, and a backup for a chain that has none.
+
+use std::time::Duration;
+
+use meridian_client::cluster::CatalogView;
+use meridian_proto::Refusal;
+use meridian_proto::archive::{ARCHIVE_FAILURES, ARCHIVE_START, ArchiveFailures};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, info, warn};
+
+use crate::archive::{StepReason, has_first_backup, is_backup_running};
+use crate::runner::{Runner, now, set};
+use crate::take::BackupOptions;
+
+/// The least pause after a step is the period divided by this. A backup's own step gets its turn then.
+const PAUSE_DIVISOR: u32 = 5;
+/// Pause after a failed backup.
+const BACKUP_RETRY_PAUSE: Duration = Duration::from_secs(30);
+
+impl Runner {
+    pub async fn archive_for_ever(&self) {
+        tokio::join!(self.write_steps(), self.take_first_backups());
+    }
+
+    async fn write_steps(&self) {
+        let (mut views, mut is_failing) = (self.cluster.catalog.subscribe(), false);
+        let own_period = |view: &CatalogView| {
+            self.step_period(view).filter(|_| self.is_first_access_node(view) && view.setting(ARCHIVE_START).is_some())
+        };
+        loop {
+            let Ok(Some(period)) =
+                views.wait_for(|view| own_period(view).is_some()).await.map(|view| own_period(&view))
+            else {
+                return;
+            };
+            let started = Instant::now();
+            let failure = self.write_step(StepReason::Period).await.err();
+            match (&failure, std::mem::replace(&mut is_failing, failure.is_some())) {
+                (Some(error), false) => warn!(%error, "could not archive the latest commits"),
+                (None, true) => info!("the archive has caught up"),
+                _ => {}
+            }
+            if let Some(error) = failure {
+                self.note_failure(&error).await;
+            }
+            let pause = period.saturating_sub(started.elapsed()).max(period / PAUSE_DIVISOR);
+            let has_changed = async { views.wait_for(|view| own_period(view) != Some(period)).await.is_ok() };
+            // The timeout is the usual end of the pause.
+            let _ = timeout(pause, has_changed).await;
+        }
+    }
+
+    async fn take_first_backups(&self) {
+        let mut views = self.cluster.catalog.subscribe();
+        while views.wait_for(|view| self.lacks_backup(view)).await.is_ok() {
+            if let Err(error) = self.backup(&BackupOptions::default()).await {
+                warn!(%error, "could not take the backup that begins the archive");
+                self.note_failure(&error).await;
+                sleep(BACKUP_RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// Whether no backup lies in the archive's chain, and none is on its way.
+    fn lacks_backup(&self, view: &CatalogView) -> bool {
+        let is_policy_running =
+            || view.jobs().any(|job| job.is_backup_policy() && (job.history.runs == 0 || job.history.lease.is_some()));
+        self.step_period(view).is_some()
+            && self.is_first_access_node(view)
+            && !has_first_backup(view)
+            && !is_policy_running()
+            && !is_backup_running(view)
+    }
+
+    async fn note_failure(&self, error: &Refusal) {
+        let earlier = self.cluster.catalog.current().setting(ARCHIVE_FAILURES).and_then(ArchiveFailures::parse);
+        let failures = ArchiveFailures {
+            count: earlier.map_or(0, |earlier| earlier.count) + 1,
+            time: now(),
+            error: error.to_string(),
+        };
+        if let Err(error) = self.change_catalog(vec![set(ARCHIVE_FAILURES, failures)]).await {
+            debug!(%error, "a failure of the archive is not noted");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The states that a restore tries in turn: those of backups, and those of archived steps after them (R55).
+
+use std::collections::{HashMap, VecDeque};
+
+use meridian_proto::archive::StepName;
+use meridian_proto::catalog::CatalogObject;
+use meridian_proto::sqlstate::{DATA_CORRUPTED, SNAPSHOT_TOO_OLD, UNDEFINED_FILE};
+use meridian_proto::wire::{BackupContents, ChunkImage};
+use meridian_proto::{ClusterId, Refusal, TimeUs};
+
+use crate::archive::head_of;
+use crate::chains::{StepChain, StepTree, broken_chain};
+use crate::choose::{Listed, Point, Source};
+use crate::runner::{Runner, deadline, tell_time};
+use crate::step::ArchivedStep;
+
+/// Longest time without a step of which a restore does not warn. An idle cluster writes one a minute.
+const GAP_US_MAX: i64 = 120_000_000;
+
+/// Without a time, the newest state comes first, and the last step before each DROP takes its place among the backups.
+/// With a time, the backup after it comes first, since only that is exact.
+pub(crate) struct RestoreSources<'a> {
+    runner: &'a Runner,
+    point: &'a Point,
+    pub listed: Listed,
+    backups: VecDeque<usize>,
+    /// `None` without an archive.
+    tree: Option<StepTree>,
+    /// The next chain, or the error that says why there is none.
+    chain: Option<Result<StepChain, Refusal>>,
+    last_step: Option<ArchivedStep>,
+}
+
+impl Runner {
+    /// `own` is preferred over other clusters. There is at least one source.
+    pub(crate) async fn sources<'a>(
+        &'a self,
+        point: &'a Point,
+        own: Option<ClusterId>,
+    ) -> Result<RestoreSources<'a>, Refusal> {
+        let (listed, backups) = self.candidates(point, own).await?;
+        let tree = if point.backup.is_none() { self.step_tree(&listed, own).await? } else { None };
+        let time = point.as_of.unwrap_or(TimeUs::INFINITY);
+        let mut chain = tree.as_ref().and_then(|tree| tree.chain_upto(time).transpose());
+        // A chain that ended before a later backup says nothing about the times after that backup.
+        let mut cuts = listed.backups.iter().map(|(_, backup)| backup.cut().time);
+        chain.take_if(|chain| {
+            let end = chain.as_ref().ok().map(|chain| end_of(chain, &listed));
+            point.as_of.is_some() && end.is_some_and(|end| cuts.any(|cut| end < cut && cut <= time))
+        });
+        if backups.is_empty() && chain.is_none() {
+            return Err(listed.too_early_for(point, time));
+        }
+        Ok(RestoreSources { runner: self, point, listed, backups: backups.into(), tree, chain, last_step: None })
+    }
+
+    async fn step_tree(&self, listed: &Listed, own: Option<ClusterId>) -> Result<Option<StepTree>, Refusal> {
+        let Some((url, newest)) = listed.backups.iter().rfind(|(_, backup)| backup.step().is_some()) else {
+            return Ok(None);
+        };
+        let here = listed.backups.iter().enumerate().filter(|(_, (other, _))| other == url);
+        let backups: Vec<_> = here.filter_map(|(position, (_, backup))| Some((position, backup.step()?))).collect();
+        let steps = self.locations.open(*url).await?.archive(newest.cluster).steps().await?;
+        let mut tree = StepTree::new(steps, &backups);
+        if own == Some(newest.cluster) {
+            let view = self.cluster.confirmed_view(deadline()).await?;
+            tree.keep_own(head_of(&view), &view.timeline());
+        }
+        Ok(Some(tree))
+    }
+}
+
+impl RestoreSources<'_> {
+    pub async fn next(&mut self) -> Result<Option<Source>, Refusal> {
+        let backup_time = self.backups.front().map(|position| self.listed.backups[*position].1.cut().time);
+        let is_first = |chain: &mut Result<StepChain, Refusal>| match (backup_time, chain) {
+            (None, _) => true,
+            _ if self.point.as_of.is_some() => false,
+            (Some(time), Ok(chain)) => end_of(chain, &self.listed) > time,
+            (Some(_), Err(_)) => true,
+        };
+        if let Some(chain) = self.chain.take_if(is_first) {
+            let source = self.open_chain(chain?).await?;
+            let asked = self.point.as_of.filter(|asked| asked.0 - source.cut.time.0 > GAP_US_MAX);
+            let gap_warning = asked.map(|asked| {
+                format!("the archive has no step between {} and {}", tell_time(source.cut.time), tell_time(asked))
+            });
+            return Ok(Some(Source { gap_warning, ..source }));
+        }
+        let Some(position) = self.backups.pop_front() else { return Ok(None) };
+        let source = self.runner.open_source(&self.listed, position).await?;
+        if self.chain.as_ref().is_some_and(|chain| chain.as_ref().is_ok_and(|chain| chain.steps.is_empty()))
+            && self.point.as_of.is_none()
+            && let Some(step) = source.backup.step()
+        {
+            self.chain = None;
+            // The backup itself needs no step, so a damaged one only ends the search for dropped tables.
+            if let Ok(descriptor) = source.store.archive(source.backup.cluster).descriptor(&step).await {
+                self.chain = self.chain_before_removal(step, descriptor.last_removal);
+            }
+        }
+        Ok(Some(source))
+    }
+
+    /// Returns the error of a source, unless it is one of reach and the archive may do better.
+    pub fn pass_over(&self, refusal: Refusal) -> Result<(), Refusal> {
+        if refusal.sqlstate() == SNAPSHOT_TOO_OLD && self.chain.is_some() { Ok(()) } else { Err(refusal) }
+    }
+
+    /// The source lacks its images until [`Source::read_images`].
+    async fn open_chain(&mut self, StepChain { backup: position, steps }: StepChain) -> Result<Source, Refusal> {
+        let Some(name) = steps.last().copied() else { return self.runner.open_source(&self.listed, position).await };
+        let (url, backup) = self.listed.backups[position].clone();
+        let store = self.runner.locations.open(url).await?;
+        let last_good = steps.iter().rev().nth(1).map_or(backup.cut().time, |parent| parent.time);
+        let step = ArchivedStep::read(&store.archive(backup.cluster), name, self.last_step.as_ref()).await;
+        let step = step.map_err(|refusal| in_chain(refusal, last_good))?;
+        if self.point.as_of.is_none() {
+            self.chain = self.chain_before_removal(name, step.descriptor.last_removal);
+        }
+        let fork_notice = self.tree.as_ref().is_some_and(StepTree::is_forked).then(|| {
+            "the archive has steps of several timelines of the cluster; that of the newest step was restored".to_owned()
+        });
+        let (catalog, cut) = (step.catalog.objects().cloned().collect(), step.cut());
+        self.last_step = Some(step);
+        let contents = BackupContents::default();
+        Ok(Source { url, store, backup, earlier: None, fork_notice, catalog, contents, steps, cut, gap_warning: None })
+    }
+
+    fn chain_before_removal(&self, later: StepName, removal: u64) -> Option<Result<StepChain, Refusal>> {
+        self.tree.as_ref()?.chain_to_ancestor(later, removal.checked_sub(1)?).transpose()
+    }
+}
+
+impl Source {
+    /// Gives the chunks at the last step their images. A chunk that is newer than the backup gets an empty one.
+    pub async fn read_images(&mut self) -> Result<(), Refusal> {
+        if self.steps.is_empty() {
+            return Ok(());
+        }
+        let stored = self.store.contents(&self.backup).await?.images;
+        let mut stored: HashMap<u64, ChunkImage> = stored.into_iter().map(|image| (image.chunk, image)).collect();
+        let images = self.catalog.iter().filter_map(|object| {
+            let CatalogObject::Chunk(chunk) = object else { return None };
+            Some(stored.remove(&chunk.id.0).unwrap_or(ChunkImage { chunk: chunk.id.0, ..ChunkImage::default() }))
+        });
+        self.contents.images = images.collect();
+        Ok(())
+    }
+}
+
+/// Tells of a missing or damaged file as of the end of the archive.
+pub(crate) fn in_chain(refusal: Refusal, last_good: TimeUs) -> Refusal {
+    if [UNDEFINED_FILE, DATA_CORRUPTED].contains(&refusal.sqlstate()) {
+        broken_chain(&refusal.to_string(), last_good)
+    } else {
+        refusal
+    }
+}
+
+fn end_of(chain: &StepChain, listed: &Listed) -> TimeUs {
+    chain.steps.last().map_or(listed.backups[chain.backup].1.cut().time, |last| last.time)
+}

@@ -1,0 +1,130 @@
+//! Applies one archived step to a standby (R56). Every change names the position that it starts from, so a step is
+//! applied once, whichever nodes try it.
+
+use std::sync::Arc;
+
+use meridian_client::cluster::CatalogView;
+use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, StandbyPosition};
+use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Cell, Chunk, Table};
+use meridian_proto::command::Command;
+use meridian_proto::role::BOOTSTRAP;
+use meridian_proto::transfer::{CatalogReplay, Floors};
+use meridian_proto::{ChunkId, Refusal};
+use meridian_store::{ArchiveFiles, Depth};
+
+use crate::replay::{ReplayTarget, ReplayTargets, chunks_of};
+use crate::restore::floors;
+use crate::runner::{Runner, expect, set};
+use crate::step::{ArchivedStep, CatalogChanges};
+
+pub(crate) struct StandbyStep<'a> {
+    pub runner: &'a Runner,
+    pub files: &'a ArchiveFiles,
+    pub step: &'a ArchivedStep,
+    /// The view with the position that is to be left.
+    pub view: Arc<CatalogView>,
+}
+
+impl StandbyStep<'_> {
+    /// Leaves the state of the step before. A step with DDL and rows only reaches its first phase.
+    pub async fn begin(mut self, earlier: &ArchivedStep) -> Result<(), Refusal> {
+        let CatalogChanges { mut changed, removed } = self.step.catalog.changes_since(&earlier.catalog);
+        changed.iter_mut().for_each(|object| self.keep_password(object, earlier));
+        // Rows commit above the source's cut, so each refresh of an aggregate finds them as the source's would.
+        let floors = Floors { timestamp: self.step.cut().snapshot, ..floors(changed.iter()) };
+        let removed: Vec<_> = removed.into_iter().filter_map(|key| self.own_key(key, earlier)).collect();
+        if self.step.descriptor.objects.is_empty() {
+            return self.advance(CatalogReplay { floors, removed, changed }, ReplayPhase::Done).await;
+        }
+        let has_ddl = changed.iter().any(|object| matches!(object, CatalogObject::Table(_)))
+            || removed.iter().any(|key| matches!(key, CatalogObjectKey::Chunk(_)));
+        if has_ddl {
+            // Statements would wait for ever behind a damaged object.
+            for object in self.step.descriptor.objects.iter().filter_map(|object| object.object.as_ref()) {
+                self.files.check(object, Depth::Full).await?;
+            }
+            changed.iter_mut().for_each(|object| self.allow_nulls(object));
+            return self.advance(CatalogReplay { floors, removed, changed }, ReplayPhase::Rows).await;
+        }
+        let chunks = changed.extract_if(.., |object| matches!(object, CatalogObject::Chunk(_))).collect();
+        let allocation = Command::Replay(CatalogReplay { floors, removed: Vec::new(), changed: chunks });
+        let allocated = self.runner.change_catalog(vec![expect(&self.view, STANDBY_POSITION), allocation]).await?;
+        if allocated.setting(STANDBY_POSITION) != self.view.setting(STANDBY_POSITION) {
+            return Ok(());
+        }
+        self.view = allocated;
+        self.commit_rows(CatalogReplay { floors, removed, changed }, ReplayPhase::Done).await
+    }
+
+    pub async fn finish_rows(self) -> Result<(), Refusal> {
+        let phase = if self.relaxed_tables().is_empty() { ReplayPhase::Done } else { ReplayPhase::Constraints };
+        self.commit_rows(CatalogReplay::default(), phase).await
+    }
+
+    pub async fn finish_constraints(self) -> Result<(), Refusal> {
+        self.advance(CatalogReplay { changed: self.relaxed_tables(), ..CatalogReplay::default() }, ReplayPhase::Done)
+            .await
+    }
+
+    async fn advance(&self, replay: CatalogReplay, phase: ReplayPhase) -> Result<(), Refusal> {
+        self.runner.change_catalog(self.commands(replay, phase)).await.map(drop)
+    }
+
+    async fn commit_rows(&self, replay: CatalogReplay, phase: ReplayPhase) -> Result<(), Refusal> {
+        let transaction = self.runner.stage_step(self.files, &self.step.descriptor, self.targets()?).await?;
+        let workspace = self.runner.transactions.open_workspace(self.runner.node).await?;
+        transaction.commit_with(workspace, self.commands(replay, phase)).await
+    }
+
+    fn commands(&self, replay: CatalogReplay, phase: ReplayPhase) -> Vec<Command> {
+        let position = StandbyPosition { step: self.step.name, phase };
+        vec![expect(&self.view, STANDBY_POSITION), Command::Replay(replay), set(STANDBY_POSITION, position)]
+    }
+
+    fn targets(&self) -> Result<ReplayTargets, Refusal> {
+        let target = |id: u64| {
+            let chunk = self.own_chunk(self.step.catalog.chunk(ChunkId(id))?)?;
+            let table = Arc::clone(self.view.table(chunk.table)?);
+            Some((id, ReplayTarget { source_table: chunk.table, table, chunk: chunk.id }))
+        };
+        let lost = |id| Refusal::Protocol(format!("the standby has lost chunk {id} of its source; restore it anew"));
+        chunks_of(&self.step.descriptor).map(|id| target(id).ok_or_else(|| lost(id))).collect()
+    }
+
+    fn own_key(&self, key: CatalogObjectKey, earlier: &ArchivedStep) -> Option<CatalogObjectKey> {
+        let CatalogObjectKey::Chunk(id) = key else { return Some(key) };
+        Some(CatalogObjectKey::Chunk(self.own_chunk(earlier.catalog.chunk(id)?)?.id))
+    }
+
+    fn own_chunk(&self, chunk: &Chunk) -> Option<&Arc<Chunk>> {
+        self.view.chunk_at(Cell { table: chunk.table, slot: chunk.slot, start: chunk.range.start })
+    }
+
+    /// The standby's superuser may have a password of its own. Only a new one of the source replaces it.
+    fn keep_password(&self, object: &mut CatalogObject, earlier: &ArchivedStep) {
+        if let CatalogObject::Role(role) = object
+            && role.id == BOOTSTRAP
+            && earlier.catalog.role(BOOTSTRAP).is_some_and(|was| was.verifier == role.verifier)
+            && let Some(own) = self.view.roles().find(|own| own.id == BOOTSTRAP)
+        {
+            role.verifier.clone_from(&own.verifier);
+        }
+    }
+
+    /// Keeps a column nullable until the step's tombstones have removed the rows that have NULL in it.
+    fn allow_nulls(&self, object: &mut CatalogObject) {
+        let CatalogObject::Table(table) = object else { return };
+        let Some(own) = self.view.table(table.id) else { return };
+        let time = table.hypertable().map(|hypertable| hypertable.time_column);
+        for column in table.schema.columns.iter_mut().filter(|column| Some(column.id) != time) {
+            column.not_null &= own.schema.column(column.id).map_or(column.missing.is_some(), |own| own.not_null);
+        }
+    }
+
+    /// The step's tables whose columns are not the standby's yet.
+    fn relaxed_tables(&self) -> Vec<CatalogObject> {
+        let differs =
+            |table: &&Table| self.view.table(table.id).is_some_and(|own| own.schema.columns != table.schema.columns);
+        self.step.catalog.tables().filter(differs).cloned().map(CatalogObject::Table).collect()
+    }
+}

@@ -1,0 +1,278 @@
+//! The difference of a chunk between two snapshots (R53): tombstones for the earlier state, and rows to add to it.
+//! Its sources are fixed when it is opened, so it needs no flush and delays no purge.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::buffer::BooleanBuffer;
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::SchemaRef;
+use arrow::error::ArrowError;
+use meridian_proto::schema::{Column, TableSchema, nullable_schema};
+use meridian_proto::{ChunkId, Epoch, Refusal, TransactionId, Ts};
+
+use super::Shard;
+use super::chunk::{Chunk, ChunkState};
+use super::hidden::ChunkDeletions;
+use super::live_segment::LiveSegment;
+use super::piece::Piece;
+use crate::deletion::{Candidates, DeletedRows, Origin};
+use crate::disk::Disk;
+use crate::error::{EngineError, flaw};
+use crate::memtable::{Commits, Reading, VersionedRows};
+use crate::pace::breathe;
+use crate::replica::ANY_TIME;
+use crate::replica::planted::{Bug, is_planted};
+use crate::visibility::{Outcome, View};
+
+#[derive(Clone, Copy, Debug)]
+pub struct DifferenceSpec {
+    pub chunk: ChunkId,
+    pub epoch: Epoch,
+    /// The earlier snapshot; `None` if the earlier state lacks the chunk.
+    pub since: Option<Ts>,
+    pub upto: Ts,
+}
+
+pub struct Difference<D: Disk> {
+    shard: Shard<D>,
+    chunk: Rc<Chunk<D>>,
+    view: View,
+    selection: Selection,
+    deletions: ChunkDeletions,
+    /// Positions of the returned columns in the chunk's schema.
+    positions: Vec<usize>,
+    projected: SchemaRef,
+    segments: Vec<Rc<LiveSegment<D::File>>>,
+    row_groups: Vec<Piece<D>>,
+    memory: Vec<VersionedRows>,
+}
+
+/// The visible rows that a difference has. `None` lies below all timestamps.
+#[derive(Default)]
+struct Selection {
+    /// The timestamp above which every row is selected.
+    all_above: Option<Ts>,
+    /// The timestamp above which a row is selected if a tombstone names it.
+    named_above: Option<Ts>,
+    tombstones: Vec<DeletedRows>,
+}
+
+impl<D: Disk> Shard<D> {
+    /// Like [`Self::begin_read`]. Returns `None` if the chunk has not changed.
+    pub async fn begin_difference(
+        &self,
+        spec: DifferenceSpec,
+    ) -> Result<Option<Vec<(TransactionId, ChunkId)>>, Refusal> {
+        breathe().await;
+        let DifferenceSpec { chunk, epoch, since, upto } = spec;
+        let is_idle =
+            || since.map_or(Ok(false), |since| self.invalidations(chunk, epoch, since).map(|times| times.is_empty()));
+        if is_planted(Bug::IdleChunkNotFenced) && is_idle()? {
+            return Ok(None);
+        }
+        // R4: an idle chunk is read too, or a slow commit could still get a timestamp below `upto`.
+        let intents = self.begin_read(chunk, epoch, upto).await?;
+        Ok((!is_idle()?).then_some(intents))
+    }
+
+    /// [`Self::begin_difference`] must come first. `columns` are those of the table at `upto`.
+    ///
+    /// # Errors
+    /// `Snapshot` if rows or columns of `upto` are gone.
+    pub fn difference(
+        &self,
+        spec: DifferenceSpec,
+        columns: &[Column],
+        resolved: &[(TransactionId, Ts)],
+    ) -> Result<Difference<D>, Refusal> {
+        self.inner().check_alive()?;
+        let chunk = self.inner().chunk(spec.chunk)?;
+        let view = View { snapshot: spec.upto, own: None, resolved: resolved.iter().copied().collect() };
+        let state = chunk.state.borrow();
+        state.replica.check(spec.epoch)?;
+        state.replica.check_history(spec.upto)?;
+        let positions = positions_in(&state.schema, columns).ok_or_else(|| Refusal::Snapshot {
+            snapshot: spec.upto,
+            reason: "a column was dropped since".to_owned(),
+        })?;
+        let selection = match spec.since {
+            None => Selection::default(),
+            Some(since) => match Selection::of_commits(&state, since, &view, columns.len()) {
+                Some(selection) => selection,
+                None => Selection::of_times(self.invalidations(spec.chunk, spec.epoch, since)?),
+            },
+        };
+        let segments = state.segments.iter().filter(|segment| segment.may_be_seen(&view)).cloned().collect();
+        let deletions = state.chunk_deletions();
+        drop(state);
+        let in_memory = |state: &mut ChunkState<D>| rows_in_memory(state, &view, selection.named_above);
+        let memory = self.inner().counting(&chunk, in_memory).map_err(flaw)?;
+        let (shard, projected, row_groups) = (self.clone(), nullable_schema(columns), Vec::new());
+        Ok(Difference { shard, chunk, view, selection, deletions, positions, projected, segments, row_groups, memory })
+    }
+}
+
+impl<D: Disk> Difference<D> {
+    /// Each tombstone removes all rows of the earlier state that it names.
+    #[must_use]
+    pub fn tombstones(&self) -> &[DeletedRows] {
+        &self.selection.tombstones
+    }
+
+    /// The next rows to add, which may be none before the end.
+    pub async fn next(&mut self) -> Result<Option<RecordBatch>, Refusal> {
+        breathe().await;
+        let rows = self.next_versions().await.map_err(|error| self.chunk.explain(error.into()))?;
+        Ok(rows.map(|rows| self.select(&rows)).transpose().map_err(flaw)?)
+    }
+
+    async fn next_versions(&mut self) -> Result<Option<VersionedRows>, EngineError> {
+        loop {
+            if let Some(row_group) = self.row_groups.pop() {
+                return self.read(&row_group).await.map(Some);
+            }
+            let Some(segment) = self.segments.pop() else { return Ok(self.memory.pop()) };
+            self.row_groups = self.open(&segment).await?;
+        }
+    }
+
+    async fn open(&self, segment: &Rc<LiveSegment<D::File>>) -> Result<Vec<Piece<D>>, EngineError> {
+        let (inner, commit) = (self.shard.inner(), self.commit_of_run(segment));
+        if !self.selection.may_have(commit.or(segment.stored.commits.map(|(_, max)| Ts(max))), segment.stored.time) {
+            return Ok(Vec::new());
+        }
+        let reader = segment.reader(&inner.disk, self.chunk.folder(), inner.options.cluster, &inner.opened).await?;
+        self.chunk.check_not_replaced()?;
+        let mut row_groups = Piece::<D>::all(&reader, segment, &self.deletions.schema, &[], &[], &self.view);
+        row_groups.retain(|piece| {
+            let group = reader.row_group(piece.row_group);
+            self.selection.may_have(commit.or(group.commits.map(|(_, max)| max)), group.time)
+        });
+        Ok(row_groups)
+    }
+
+    async fn read(&self, piece: &Piece<D>) -> Result<VersionedRows, EngineError> {
+        let Piece { reader, row_group, segment } = piece;
+        segment.find_hits_in(reader, *row_group, &self.deletions).await?;
+        let hidden = segment.hits.hidden(*row_group, &self.view).unwrap_or_default();
+        let rows = reader.read(*row_group, &self.deletions.schema.columns, &breathe).await?;
+        // A run stores commands in place of commits, and its last ones may have been rolled back.
+        let stored = |row: usize| rows.commits.as_ref().map_or(Ts(0), |commits| commits.get(row));
+        let (count, seen_upto) = (rows.batch.num_rows(), segment.seen_upto(&self.view));
+        let undeleted = BooleanBuffer::collect_bool(count, |row| {
+            seen_upto.is_none_or(|upto| stored(row) <= upto) && hidden.binary_search(&(row as u32)).is_err()
+        });
+        let each = || Commits::Each((0..count).map(|row| stored(row).0).collect());
+        let commits = self.commit_of_run(segment).map_or_else(each, Commits::All);
+        Ok(VersionedRows { batch: rows.batch, commits, undeleted: Some(undeleted) })
+    }
+
+    fn commit_of_run(&self, segment: &LiveSegment<D::File>) -> Option<Ts> {
+        let (transaction, _) = segment.run?;
+        segment.commit.get().or_else(|| self.view.resolved.get(&transaction).copied())
+    }
+
+    fn select(&self, rows: &VersionedRows) -> Result<RecordBatch, ArrowError> {
+        let mut candidates = Candidates::try_new(&rows.batch, &self.deletions.schema, self.deletions.time)?;
+        let mut mask = Vec::with_capacity(rows.batch.num_rows());
+        for row in 0..rows.batch.num_rows() {
+            let commit = rows.commits.get(row);
+            let is_visible = self.view.sees(commit) && rows.undeleted.as_ref().is_none_or(|mask| mask.value(row));
+            mask.push(is_visible && self.selection.has(&mut candidates, row, commit)?);
+        }
+        let selected = filter_record_batch(&rows.batch.project(&self.positions)?, &BooleanArray::from(mask))?;
+        RecordBatch::try_new(SchemaRef::clone(&self.projected), selected.columns().to_vec())
+    }
+}
+
+impl Selection {
+    /// The step's own tombstones and rows. `None` if some tombstones may be purged, or cover further columns.
+    fn of_commits<D: Disk>(state: &ChunkState<D>, since: Ts, view: &View, column_count: usize) -> Option<Self> {
+        if state.replica.state().horizon > since && !is_planted(Bug::PurgedTombstonesNotArchived) {
+            return None;
+        }
+        let earlier = View { snapshot: since, ..view.clone() };
+        let mut listed = state.replica.state().deletions.all();
+        listed.retain(|(_, deletion)| deletion.is_seen(view) && !deletion.is_seen(&earlier));
+        if !listed.is_empty() && state.schema.columns.len() != column_count {
+            return None;
+        }
+        // A replay also deletes the equal rows that a statement did not see. Their commits lie above its snapshot.
+        let least_snapshot = listed.iter().map(|(_, deletion)| deletion.snapshot).fold(since, Ts::min);
+        let named_above = if is_planted(Bug::SurvivorsNotArchived) { since } else { least_snapshot };
+        let tombstones = merged(listed.iter().map(|(_, deletion)| &*deletion.rows));
+        Some(Self { all_above: Some(since), named_above: Some(named_above), tombstones })
+    }
+
+    /// Replaces all rows in some ranges of time.
+    fn of_times(mut ranges: Vec<(i64, i64)>) -> Self {
+        ranges.sort_unstable();
+        ranges.dedup();
+        let tombstone = |range| DeletedRows { time: (range != ANY_TIME).then_some(range), ..DeletedRows::default() };
+        Self {
+            all_above: Some(Ts(u64::MAX)),
+            named_above: None,
+            tombstones: ranges.into_iter().map(tombstone).collect(),
+        }
+    }
+
+    fn may_have(&self, commit_max: Option<Ts>, time: Option<(i64, i64)>) -> bool {
+        let is_named = || self.tombstones.iter().any(|tombstone| tombstone.overlaps(time));
+        commit_max.is_none() || commit_max > self.all_above || (commit_max > self.named_above && is_named())
+    }
+
+    fn has(&self, candidates: &mut Candidates<'_>, row: usize, commit: Ts) -> Result<bool, ArrowError> {
+        if Some(commit) > self.all_above || Some(commit) <= self.named_above {
+            return Ok(Some(commit) > self.all_above);
+        }
+        let candidate = candidates.row(row, Origin::Committed(commit))?;
+        Ok(self.tombstones.iter().any(|tombstone| tombstone.names(&candidate)))
+    }
+}
+
+/// Joins all hashes into one tombstone. A hash covers its row's time, so the wider range names no further row.
+fn merged<'a>(tombstones: impl Iterator<Item = &'a DeletedRows>) -> Vec<DeletedRows> {
+    let (mut ranges, mut hashes, mut hull) = (Vec::new(), Vec::new(), (i64::MAX, i64::MIN));
+    for tombstone in tombstones {
+        let (min, max) = tombstone.time.unwrap_or(ANY_TIME);
+        match &tombstone.hashes {
+            None => ranges.push((min, max)),
+            Some(named) => {
+                hashes.extend_from_slice(named);
+                hull = (hull.0.min(min), hull.1.max(max));
+            }
+        }
+    }
+    hashes.sort_unstable();
+    hashes.dedup();
+    let (mut merged, time) = (Selection::of_times(ranges).tombstones, (hull != ANY_TIME).then_some(hull));
+    merged.extend((!hashes.is_empty()).then(|| DeletedRows { time, hashes: Some(hashes), ..DeletedRows::default() }));
+    merged
+}
+
+fn positions_in(schema: &TableSchema, columns: &[Column]) -> Option<Vec<usize>> {
+    let position = |column: &Column| {
+        schema.position_of(column.id).filter(|at| schema.columns[*at].sql_type.arrow() == column.sql_type.arrow())
+    };
+    columns.iter().map(position).collect()
+}
+
+/// The oldest batch comes last.
+fn rows_in_memory<D: Disk>(
+    state: &ChunkState<D>,
+    view: &View,
+    floor: Option<Ts>,
+) -> Result<Vec<VersionedRows>, ArrowError> {
+    let (deletions, schema, time) = (&state.replica.state().deletions, &state.schema, state.sort.time);
+    let reading =
+        Reading { view, columns: &[], bounds: &[], sought: None, skipped: Cell::new(0), deletions, schema, time };
+    let mut rows = match &state.frozen {
+        Some(frozen) => frozen.contents.committed_above(floor, &reading, |transaction| frozen.outcome(transaction))?,
+        None => Vec::new(),
+    };
+    rows.extend(state.memtable.contents().committed_above(floor, &reading, |_| Outcome::Undecided)?);
+    rows.reverse();
+    Ok(rows)
+}

@@ -1,0 +1,39 @@
+//! Frees the memory of replayed tombstones. A replay brings those of hours within minutes, so they cannot wait for
+//! `data.history` (R55).
+
+use meridian_client::cluster::CatalogView;
+use meridian_engine::Shard;
+use meridian_proto::catalog::Table;
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{ChunkId, NodeId};
+use tracing::debug;
+
+use crate::bridge::Lane;
+use crate::replica_roles::LocalChunk;
+
+/// Purges all chunks on the shard of `full` that take replayed steps, if `full` is one of them.
+pub(crate) async fn purge_replayed(view: &CatalogView, node: NodeId, full: &LocalChunk) {
+    if !takes_steps(view, &full.table) {
+        return;
+    }
+    let on_shard = view.chunks_on(node).filter(|chunk| view.shard_on(chunk, node) == Some(full.shard.shard()));
+    let replayed = on_shard.filter(|chunk| view.table(chunk.table).is_some_and(|table| takes_steps(view, table)));
+    let chunks: Vec<ChunkId> = replayed.map(|chunk| chunk.id).collect();
+    let purge = |shard: Shard| async move {
+        for chunk in chunks {
+            // A chunk that was never opened has nothing to purge.
+            if let Err(error) = shard.purge(chunk).await {
+                debug!(%chunk, %error, "replayed tombstones were not purged");
+            }
+        }
+        Ok(())
+    };
+    if let Err(error) = full.shard.call(Lane::Scan, purge).await {
+        debug!(%error, "replayed tombstones were not purged");
+    }
+}
+
+fn takes_steps(view: &CatalogView, table: &Table) -> bool {
+    let workspace = workspace_of(&table.namespace).and_then(|oid| view.workspace(oid));
+    view.is_standby() || workspace.is_some_and(|workspace| workspace.transfer.is_some())
+}

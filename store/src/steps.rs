@@ -1,0 +1,191 @@
+//! The files of the continuous archive (R54). A step exists from the moment at which its marker is written.
+//!
+//! Markers lie under `cluster/steps/group/name`, and all other files under `cluster/archive/group/number-random`.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_proto::archive::StepName;
+use meridian_proto::sqlstate::FEATURE_NOT_SUPPORTED;
+use meridian_proto::wire::{StepDescriptor, StoredObject};
+use meridian_proto::{ClusterId, Refusal};
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+use prost::Message;
+
+use crate::objects::{random_name, stored_bytes};
+use crate::store::{Store, failure};
+use crate::verify::Depth;
+
+pub const ARCHIVE_FORMAT_VERSION: u32 = 1;
+/// Numbers that share a directory. A standby lists one directory every second.
+const GROUP_STEPS: u64 = 100;
+const CHECKS_AT_ONCE: usize = 16;
+const MARKERS: &str = "steps";
+const CONTENTS: &str = "archive";
+
+/// The archive of one cluster in a store. Cheap to clone.
+#[derive(Clone)]
+pub struct ArchiveFiles {
+    store: Store,
+    cluster: ClusterId,
+}
+
+impl Store {
+    #[must_use]
+    pub fn archive(&self, cluster: ClusterId) -> ArchiveFiles {
+        ArchiveFiles { store: self.clone(), cluster }
+    }
+}
+
+impl ArchiveFiles {
+    #[must_use]
+    pub fn key_id(&self) -> u64 {
+        self.store.key_id()
+    }
+
+    /// Writes an object of the step with this number.
+    pub async fn write(&self, number: u64, message: &impl Message) -> Result<StoredObject, Refusal> {
+        let object = StoredObject { number, name: random_name()?, ..StoredObject::default() };
+        let mut upload = self.store.upload_to(self.object_path(&object), object);
+        upload.write(message.encode_to_vec().into()).await?;
+        upload.finish().await
+    }
+
+    pub async fn read<M: Message + Default>(&self, object: &StoredObject) -> Result<M, Refusal> {
+        let path = self.object_path(object);
+        let (mut download, mut bytes) = (self.store.download_from(path.clone(), object), Vec::new());
+        while let Some(part) = download.next().await? {
+            bytes.extend_from_slice(&part);
+        }
+        M::decode(Bytes::from(bytes)).map_err(|error| self.store.damage(&path, &error.to_string()))
+    }
+
+    pub async fn check(&self, object: &StoredObject, depth: Depth) -> Result<(), Refusal> {
+        let path = self.object_path(object);
+        if depth == Depth::Full {
+            return self.store.download_from(path, object).verify().await;
+        }
+        match self.store.request("read", &path, self.store.objects.head(&path)).await?.size {
+            size if size == stored_bytes(object) => Ok(()),
+            size => Err(self.store.damage(&path, &format!("it has {size} bytes, not {}", stored_bytes(object)))),
+        }
+    }
+
+    /// Checks that this node sees the objects that others have written.
+    pub async fn check_written(&self, objects: Vec<&StoredObject>) -> Result<(), Refusal> {
+        let checks: Vec<_> = objects.into_iter().map(|object| self.check(object, Depth::Listing)).collect();
+        stream::iter(checks).buffer_unordered(CHECKS_AT_ONCE).try_collect().await
+    }
+
+    pub async fn write_descriptor(&self, name: &StepName, descriptor: &StepDescriptor) -> Result<(), Refusal> {
+        self.store.write_framed(&self.descriptor_path(name), descriptor).await
+    }
+
+    pub async fn descriptor(&self, name: &StepName) -> Result<StepDescriptor, Refusal> {
+        let path = self.descriptor_path(name);
+        let descriptor: StepDescriptor = self.store.read_framed(&path).await?;
+        if descriptor.format > ARCHIVE_FORMAT_VERSION {
+            let (url, format) = (self.store.url(), descriptor.format);
+            let message = format!("{url}/{path} has archive format {format}, which needs a newer release");
+            return Err(failure(FEATURE_NOT_SUPPORTED, message));
+        }
+        if descriptor.name != name.to_string() {
+            return Err(self.store.damage(&path, "it describes another step"));
+        }
+        Ok(descriptor)
+    }
+
+    /// Makes a step exist. Idempotent.
+    pub async fn publish(&self, name: &StepName) -> Result<(), Refusal> {
+        self.store.write_empty(&self.group_path(MARKERS, name.number / GROUP_STEPS).join(name.to_string())).await
+    }
+
+    /// The steps of all timelines, in the order of their numbers.
+    pub async fn steps(&self) -> Result<Vec<StepName>, Refusal> {
+        self.markers_below(&self.root(MARKERS)).await
+    }
+
+    /// The steps that have this number. Each timeline has its own.
+    pub async fn steps_numbered(&self, number: u64) -> Result<Vec<StepName>, Refusal> {
+        let mut steps = self.markers_below(&self.group_path(MARKERS, number / GROUP_STEPS)).await?;
+        steps.retain(|step| step.number == number);
+        Ok(steps)
+    }
+
+    /// The greatest number of a step; 0 if there is none.
+    pub async fn last_number(&self) -> Result<u64, Refusal> {
+        for group in self.groups(MARKERS).await?.into_iter().rev() {
+            if let Some(last) = self.markers_below(&self.group_path(MARKERS, group)).await?.pop() {
+                return Ok(last.number);
+            }
+        }
+        Ok(0)
+    }
+
+    /// Deletes the steps below a number, with the files of failed attempts. Markers go first.
+    pub async fn delete_below(&self, number: u64) -> Result<(), Refusal> {
+        for kind in [MARKERS, CONTENTS] {
+            for group in self.groups(kind).await?.into_iter().take_while(|group| group * GROUP_STEPS < number) {
+                let (directory, mut paths) = (self.group_path(kind, group), Vec::new());
+                self.store.list(&directory, |file| paths.push(file.location)).await?;
+                paths.retain(|path| number_of(path).is_some_and(|own| own < number));
+                let mut deleted = self.store.objects.delete_stream(stream::iter(paths).map(Ok).boxed());
+                while self.store.request("delete in", &directory, deleted.try_next()).await?.is_some() {}
+                if (group + 1) * GROUP_STEPS <= number {
+                    self.remove_directory(&directory).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A directory outlasts its files, and may hold the half-written ones of killed nodes, which no listing shows.
+    async fn remove_directory(&self, path: &Path) {
+        if let Some(directory) = self.store.folder.as_ref().map(|root| root.join(path.as_ref())) {
+            let removed = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(directory));
+            // The next expiry tries again.
+            let _ = tokio::time::timeout(self.store.timeout, removed).await;
+        }
+    }
+
+    async fn markers_below(&self, directory: &Path) -> Result<Vec<StepName>, Refusal> {
+        let mut steps = Vec::new();
+        self.store.list(directory, |file| steps.extend(file.location.filename().and_then(StepName::parse))).await?;
+        steps.sort_unstable();
+        Ok(steps)
+    }
+
+    async fn groups(&self, kind: &str) -> Result<BTreeSet<u64>, Refusal> {
+        let root = self.root(kind);
+        let listed = self.store.request("list", &root, self.store.objects.list_with_delimiter(Some(&root))).await?;
+        Ok(listed.common_prefixes.iter().filter_map(|group| group.filename()?.parse().ok()).collect())
+    }
+
+    fn root(&self, kind: &str) -> Path {
+        Path::from(format!("{}/{kind}", self.cluster))
+    }
+
+    fn group_path(&self, kind: &str, group: u64) -> Path {
+        self.root(kind).join(group.to_string())
+    }
+
+    fn descriptor_path(&self, name: &StepName) -> Path {
+        self.group_path(CONTENTS, name.number / GROUP_STEPS).join(format!("{}-{:016x}", name.number, name.nonce))
+    }
+
+    fn object_path(&self, object: &StoredObject) -> Path {
+        let name: String = object.name.iter().map(|byte| format!("{byte:02x}")).collect();
+        self.group_path(CONTENTS, object.number / GROUP_STEPS).join(format!("{}-{name}", object.number))
+    }
+}
+
+/// A random value for [`StepName::nonce`].
+pub fn step_nonce() -> Result<u64, Refusal> {
+    Ok(random_name()?.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes)).max(1))
+}
+
+fn number_of(path: &Path) -> Option<u64> {
+    path.filename()?.split(['-', '_']).next()?.parse().ok()
+}
