@@ -6,10 +6,12 @@
 //! scan and look-up must equal that, and at the end so must each replica alone.
 //!
 //! A run with backups has two chunks. Each backup is restored into a new cluster, which must equal the model as well.
+//! A run with an archive takes steps after a backup. The new cluster replays them, and must equal the model after each.
 //! A run with a tier moves its chunks there, merges their commit timestamps and collects their garbage meanwhile.
 
 mod table;
 
+mod archived;
 mod counts;
 mod images;
 
@@ -22,17 +24,22 @@ mod clients;
 
 mod backups;
 
+mod archive;
 mod tier;
 
 mod lives;
 
 mod restores;
 
+mod replays;
+
+use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use meridian_engine::pace::executor::simulate;
 use meridian_engine::replica::planted::{Bug, plant};
 
+use self::archived::Archive;
 use self::images::Backups;
 use self::world::World;
 pub use self::world::{Activity, Counts, StatementBug};
@@ -45,6 +52,14 @@ const LIVES: u64 = 4;
 pub enum BackupBug {
     /// R35: a capture asks the holders of stages with the timestamp 0.
     HolderAskedWithZero,
+    Engine(Bug),
+}
+
+/// A bug for a run with an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ArchiveBug {
+    /// R53: a step has only the recent commits of a chunk that the last cut lacked.
+    NewChunkTakenForOld,
     Engine(Bug),
 }
 
@@ -72,6 +87,19 @@ pub fn run_with_backups(seed: u64, bug: Option<BackupBug>) -> Result<Counts, Str
         let world = World::new(seed, Some(Backups::new(bug == Some(BackupBug::HolderAskedWithZero))));
         world.run(world.new_disks(), LIVES).await?;
         world.check_backups().await.map(|()| world.counts.take())
+    })
+}
+
+/// Like [`run`], with a continuous archive and its replay. Every fourth seed has a tier too.
+pub fn run_with_archive(seed: u64, bug: Option<ArchiveBug>) -> Result<Counts, String> {
+    let in_engine = if let Some(ArchiveBug::Engine(bug)) = bug { Some(bug) } else { None };
+    planted(seed, in_engine, async move {
+        let world = World::new(seed, Some(Backups::default()));
+        let mut world = if seed % 4 == 3 { world.with_tier() } else { world };
+        let takes_new_for_old = bug == Some(ArchiveBug::NewChunkTakenForOld);
+        world.archive = Some(Archive { takes_new_for_old, steps: RefCell::default() });
+        world.run(world.new_disks(), LIVES).await?;
+        world.check_archive().await.map(|()| world.counts.take())
     })
 }
 

@@ -23,30 +23,40 @@ impl World {
             self.count(Activity::ResumedBackup);
         }
         loop {
-            let begin = || Backup {
-                cut: self.timestamp(),
-                sequence: self.sequence.get(),
-                definition: self.definition.get(),
-                images: [].into(),
-            };
-            let backup = backups.running.borrow_mut().get_or_insert_with(begin).clone();
-            let left = self.chunks.iter().filter(|chunk| !backup.images.contains_key(chunk));
-            let captures = left.map(|chunk| self.add_image(primary, backups, &backup, *chunk));
-            let mut is_overtaken = false;
-            for captured in join_all(captures).await {
-                match captured {
-                    Err(Refusal::Snapshot { .. }) => is_overtaken = true,
-                    captured => captured.map_err(refused)?,
-                }
-            }
-            backups.complete.borrow_mut().extend(backups.running.take().filter(|_| !is_overtaken));
-            self.count(if is_overtaken { Activity::OvertakenCut } else { Activity::Backup });
+            self.take_backup(primary, backups).await?;
             self.dawdle().await;
             // Most cuts fall into the end of a transaction, where they can tear it.
             let waits = !self.one_in(3);
             while waits && !self.is_foreign_stage_ending() {
                 executor::sleep(LOOK_EVERY).await;
             }
+        }
+    }
+
+    /// Finishes the running backup, or else one with a new cut.
+    pub async fn take_backup(&self, primary: &Replica, backups: &Backups) -> Result<(), String> {
+        let backup = backups.running.borrow_mut().get_or_insert_with(|| self.new_backup()).clone();
+        let left = self.chunks.iter().filter(|chunk| !backup.images.contains_key(chunk));
+        let captures = left.map(|chunk| self.add_image(primary, backups, &backup, *chunk));
+        let mut is_overtaken = false;
+        for captured in join_all(captures).await {
+            match captured {
+                Err(Refusal::Snapshot { .. }) => is_overtaken = true,
+                captured => captured.map_err(refused)?,
+            }
+        }
+        backups.complete.borrow_mut().extend(backups.running.take().filter(|_| !is_overtaken));
+        self.count(if is_overtaken { Activity::OvertakenCut } else { Activity::Backup });
+        Ok(())
+    }
+
+    /// A backup with a new cut, and no chunk yet.
+    pub fn new_backup(&self) -> Backup {
+        Backup {
+            cut: self.timestamp(),
+            sequence: self.sequence.get(),
+            definition: self.definition.get(),
+            images: [].into(),
         }
     }
 

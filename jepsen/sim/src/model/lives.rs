@@ -118,7 +118,11 @@ impl<'a> Life<'a> {
         let work = async {
             self.take_office(is_first).await?;
             // A backup of the last life goes on while its transactions are still in doubt.
-            select_all([world.back_up(self.primary()).boxed_local(), self.serve().boxed_local()]).await.0
+            let backups = match &world.archive {
+                Some(archive) => world.write_archive(self.primary(), archive).boxed_local(),
+                None => world.back_up(self.primary()).boxed_local(),
+            };
+            select_all([backups, self.serve().boxed_local()]).await.0
         };
         let cuts = self
             .disks
@@ -137,7 +141,10 @@ impl<'a> Life<'a> {
             self.disks[world.random(2) as usize].cut_power(1 + world.random(900));
         }
         // Every new snapshot lifts later commits above a backup's cut, which would hide the backup's mistakes.
-        let (writers, readers) = if world.backups.is_some() { (1 + world.random(2), 0) } else { (WRITERS, 2) };
+        // A step needs more writers, since only a concurrent one adds a row that a tombstone names and spares.
+        let writers_min = if world.archive.is_some() { 2 } else { 1 };
+        let (writers, readers) =
+            if world.backups.is_some() { (writers_min + world.random(2), 0) } else { (WRITERS, 2) };
         let busy = if world.one_in(4) { &world.chunks[..1] } else { &world.chunks };
         let writers = try_join_all((0..writers).map(|_| self.write(busy))).map(|written| written.map(drop));
         let readers = (0..readers).map(|_| self.read().boxed_local());

@@ -84,7 +84,7 @@ impl World {
         Ok([disk.crash(), other])
     }
 
-    async fn load_all(&self, shard: &Replica, backup: &Backup, cut: Ts) -> Result<(), String> {
+    pub async fn load_all(&self, shard: &Replica, backup: &Backup, cut: Ts) -> Result<(), String> {
         for (chunk, image) in self.chunks.iter().zip(backup.images.values()) {
             if self.one_in(4) {
                 let load = self.load(shard, *chunk, image, cut, self.parts_of(image));

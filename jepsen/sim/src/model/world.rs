@@ -14,6 +14,7 @@ use meridian_proto::{
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::archived::Archive;
 use super::counts::{Change, Model};
 use super::images::{Backup, Backups};
 use super::table::Definition;
@@ -71,6 +72,19 @@ pub enum Activity {
     EarlierRestore,
     InterruptedRestore,
     RefusedImage,
+    Step,
+    /// A purge or a change of columns made a step take a new cut.
+    OvertakenStep,
+    /// A step skipped a chunk that had not changed.
+    IdleChunk,
+    /// A step had a chunk that the last cut lacked.
+    NewChunk,
+    /// A step learned of a commit that its chunk had not logged.
+    CommitHeardByStep,
+    ArchivedHashes,
+    ArchivedRange,
+    ReplayedStep,
+    ReplayedColumnChange,
     Round,
     /// A round ended without a record, since the chunk was written.
     SpoiledRound,
@@ -133,6 +147,8 @@ pub struct World {
     pub chunks: Vec<ChunkId>,
     /// `None` in a run without backups.
     pub backups: Option<Backups>,
+    /// `None` in a run without a continuous archive.
+    pub archive: Option<Archive>,
     /// `None` in a run without a tier.
     pub tier: Option<Tier>,
     /// The replicas of every chunk.
@@ -162,6 +178,7 @@ impl World {
             cluster: ClusterId(9),
             chunks: if backups.is_some() { vec![ChunkId(7), ChunkId(8)] } else { vec![ChunkId(7)] },
             backups,
+            archive: None,
             tier: None,
             replicas: RefCell::new(ReplicaSet { in_sync: NODES.into(), wanted: NODES.into(), ..alone }),
             definition: Cell::new(Definition { extra: 1, added: 0 }),
@@ -185,20 +202,23 @@ impl World {
 
     /// A new cluster whose catalog and model are this one's at `cut`. Its chunks have one replica, and no rows yet.
     pub fn successor(&self, backup: &Backup, cut: Ts) -> Self {
-        let new_id = |chunk: ChunkId| ChunkId(chunk.0 + 10);
         let backups = self.backups.as_ref().map(|backups| Backups::new(backups.asks_with_zero));
         Self {
             oracle: self.oracle.clone(),
             // The first transactions get the ids of those whose runs the images may still have.
             sequence: Cell::new(backup.sequence.saturating_sub(1 + self.random(3))),
             cluster: ClusterId(self.cluster.0 + 1),
-            chunks: self.chunks.iter().copied().map(new_id).collect(),
+            chunks: self.chunks.iter().copied().map(Self::id_in_successor).collect(),
             replicas: RefCell::new(ReplicaSet::alone(NODES[0], Epoch(1))),
             definition: Cell::new(backup.definition),
             distinct: self.distinct,
-            model: RefCell::new(self.model.borrow().restored(cut, new_id)),
+            model: RefCell::new(self.model.borrow().restored(cut, Self::id_in_successor)),
             ..Self::new(self.random(u64::MAX), backups)
         }
+    }
+
+    pub fn id_in_successor(chunk: ChunkId) -> ChunkId {
+        ChunkId(chunk.0 + 10)
     }
 
     /// The chunk as the catalog has it now.

@@ -1,0 +1,126 @@
+//! Writes the continuous archive during a model run, as a runner and a data node do (R53). Time passes between any two
+//! calls, so that transactions and maintenance come in between.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use meridian_engine::pace::executor;
+use meridian_engine::{Difference, DifferenceSpec, SimulatedDisk};
+use meridian_proto::sqlstate::CANNOT_CONNECT_NOW;
+use meridian_proto::{Refusal, TransactionId, Ts};
+
+use super::archived::{Archive, ChunkDifference, Step};
+use super::images::Backups;
+use super::table::Definition;
+use super::world::{Activity, Replica, World, refused};
+
+/// Longest outage of the archive. It exceeds every history, so that purges pass the last cut.
+const OUTAGE_MAX_MS: u64 = 6000;
+
+impl World {
+    /// Takes a backup, and then one step after another. A step that a crash interrupts is given up.
+    pub async fn write_archive(&self, primary: &Replica, archive: &Archive) -> Result<(), String> {
+        let backups = self.backups.as_ref().expect("an archive begins with a backup");
+        loop {
+            let first_cut = backups.complete.borrow().first().map(|backup| backup.cut);
+            let head = archive.steps.borrow().last().map(|step| step.upto).or(first_cut);
+            match head.filter(|_| backups.running.borrow().is_none()) {
+                Some(since) => self.add_step(primary, archive, backups, since).await?,
+                None => self.take_backup(primary, backups).await?,
+            }
+            let pause_max_ms = if self.one_in(16) { OUTAGE_MAX_MS } else { 400 };
+            executor::sleep(Duration::from_millis(self.random(pause_max_ms))).await;
+        }
+    }
+
+    async fn add_step(&self, primary: &Replica, archive: &Archive, backups: &Backups, since: Ts) -> Result<(), String> {
+        let cut = self.new_backup();
+        match self.take_step(primary, archive, (since, cut.cut), cut.definition).await {
+            Ok(step) => {
+                self.count_step(&step);
+                archive.steps.borrow_mut().push(step);
+                // Every later backup has the cut of a step.
+                backups.running.replace(self.one_in(16).then_some(cut));
+            }
+            Err(Refusal::Snapshot { .. }) => self.count(Activity::OvertakenStep),
+            Err(refusal) if self.tier.is_some() && refusal.sqlstate() == CANNOT_CONNECT_NOW => {
+                self.count(Activity::ReadDuringOutage);
+            }
+            Err(refusal) => return Err(format!("the step from {since} to {}: {}", cut.cut, refused(refusal))),
+        }
+        Ok(())
+    }
+
+    async fn take_step(
+        &self,
+        primary: &Replica,
+        archive: &Archive,
+        (since, upto): (Ts, Ts),
+        definition: Definition,
+    ) -> Result<Step, Refusal> {
+        let chunks = self.chunks.iter().copied().map(|chunk| async move {
+            let is_new = self.one_in(24);
+            let since = (!is_new || archive.takes_new_for_old).then_some(since);
+            let spec = DifferenceSpec { chunk, epoch: self.epoch(), since, upto };
+            let Some(resolved) = self.begin_difference(primary, spec).await? else {
+                return Ok(ChunkDifference { is_new, ..ChunkDifference::default() });
+            };
+            let difference = primary.difference(spec, &definition.schema().columns, &resolved)?;
+            self.read_difference(difference, definition, is_new).await
+        });
+        Ok(Step { upto, definition, differences: try_join_all(chunks).await? })
+    }
+
+    /// The commits of the chunk's write intents; `None` if the chunk has not changed.
+    async fn begin_difference(
+        &self,
+        primary: &Replica,
+        spec: DifferenceSpec,
+    ) -> Result<Option<Vec<(TransactionId, Ts)>>, Refusal> {
+        self.stall().await;
+        let Some(intents) = primary.begin_difference(spec).await? else {
+            self.count(Activity::IdleChunk);
+            return Ok(None);
+        };
+        self.stall().await;
+        let resolved = self.commits_of(primary, &intents, spec.upto).await?;
+        resolved.iter().for_each(|_| self.count(Activity::CommitHeardByStep));
+        self.stall().await;
+        Ok(Some(resolved))
+    }
+
+    async fn read_difference(
+        &self,
+        mut difference: Difference<SimulatedDisk>,
+        definition: Definition,
+        is_new: bool,
+    ) -> Result<ChunkDifference, Refusal> {
+        let (tombstones, mut batches) = (difference.tombstones().to_vec(), Vec::new());
+        self.stall().await;
+        while let Some(batch) = difference.next().await? {
+            // The model does not see the added columns.
+            let expected = definition.batch(&definition.rows(&batch));
+            assert_eq!(batch.columns(), expected.columns(), "a step has the columns of its cut");
+            batches.extend((batch.num_rows() > 0).then_some(batch));
+            if self.one_in(4) {
+                self.stall().await;
+            }
+        }
+        Ok(ChunkDifference { is_new, tombstones, batches })
+    }
+
+    /// Waits seldom, since only frequent cuts fall between the snapshot and the commit of a statement.
+    async fn stall(&self) {
+        if self.one_in(4) {
+            self.dawdle().await;
+        }
+    }
+
+    fn count_step(&self, step: &Step) {
+        self.count(Activity::Step);
+        step.differences.iter().filter(|difference| difference.is_new).for_each(|_| self.count(Activity::NewChunk));
+        for tombstone in step.differences.iter().flat_map(|difference| &difference.tombstones) {
+            self.count(if tombstone.hashes.is_some() { Activity::ArchivedHashes } else { Activity::ArchivedRange });
+        }
+    }
+}
