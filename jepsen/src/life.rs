@@ -2,7 +2,8 @@
 //!
 //! Its `clients` run each `script` on the tables of the `schema` and on a `model`, and `checks` compare the two all the
 //! time. No history is kept, only a `summary`, with the runs of background `tasks` and samples to judge `growth`.
-//! Restored `backups` are compared with the model too, and `bursts` of inserts and `points` with their answers.
+//! Restored `backups` and a `standby` are compared with the model too, and `bursts` of inserts and `points` with their
+//! answers.
 //!
 //! Modules in order; each uses only those before it.
 
@@ -19,9 +20,11 @@ mod clients;
 mod bursts;
 mod points;
 mod backups;
+mod standby;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -53,6 +56,8 @@ pub struct Life {
     roster: Roster,
     /// The folder of the backups. An older release has none.
     store: Option<PathBuf>,
+    /// The gateway of a cluster that follows the archive.
+    standby: Option<SocketAddr>,
     /// Data nodes that hand their chunks over in turn. Under faults, primaries change without that.
     handing_over: Vec<String>,
     settings: Settings,
@@ -60,13 +65,13 @@ pub struct Life {
 
 impl Life {
     /// Creates the tables and policies.
-    pub async fn create(settings: &Settings, lab: &Lab) -> Result<Self, Error> {
+    pub async fn create(settings: &Settings, lab: &Lab, standby: Option<SocketAddr>) -> Result<Self, Error> {
         let session = Session::open(lab.gateways()[0]).await?;
         for statement in schema::tables(TENANTS, settings.copies) {
             timeout(PATIENCE, calls::query(&session, &statement)).await??;
         }
         let mut policies = BTreeMap::new();
-        for (name, statement) in schema::policies(lab.store().is_some(), lab.has_tier()) {
+        for (name, statement) in schema::policies(lab.store().is_some(), lab.has_tier(), standby.is_some()) {
             let job = timeout(PATIENCE, calls::query(&session, &statement)).await??.concat().concat();
             // By default, a policy that a fault has hit waits for minutes.
             let retry = format!("SELECT alter_job({job}, retry_period => INTERVAL '1 second')");
@@ -80,6 +85,7 @@ impl Life {
             tasks.require_newer();
             application.summary.borrow_mut().backups_expired = Some(0);
         }
+        application.summary.borrow_mut().has_standby = standby.is_some();
         if lab.has_tier() {
             tasks.require_tier();
         }
@@ -88,6 +94,7 @@ impl Life {
             tasks: RefCell::new(tasks),
             roster: lab.roster(),
             store: lab.store().map(PathBuf::from),
+            standby,
             handing_over: if hands_over { data_nodes(lab) } else { Vec::new() },
             settings: settings.clone(),
         })
@@ -111,6 +118,7 @@ impl Life {
             application.tick_on(),
             application.operate_on(&self.handing_over),
             join_all(self.store.iter().map(|_| application.restore_on())),
+            join_all(self.standby.iter().map(|standby| application.compare_standby_on(*standby))),
             self.sample_on(),
         );
     }

@@ -82,7 +82,8 @@ async fn record(settings: &Settings, mut lab: Lab) -> Result<Record, Error> {
 }
 
 async fn record_life(settings: &Settings, mut lab: Lab) -> Result<Record, Error> {
-    let life = Rc::new(Life::create(settings, &lab).await?);
+    let standby = if settings.standby { Some(lab.start_spare().await?.gateway) } else { None };
+    let life = Rc::new(Life::create(settings, &lab, standby).await?);
     let mut clients = Clients::create(settings, lab.gateways()).await?;
     clients.life = Some(Rc::clone(&life));
     let start_unix_us = std::time::UNIX_EPOCH.elapsed()?.as_micros() as u64;

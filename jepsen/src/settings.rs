@@ -35,6 +35,10 @@ pub struct Settings {
     #[arg(long)]
     #[serde(default)]
     pub backups: bool,
+    /// Keep an archive in `life`, and compare a standby with the models; leaves out clock, old-copy and clone
+    #[arg(long)]
+    #[serde(default)]
+    pub standby: bool,
     /// Connect the nodes through TCP proxies even where network namespaces are allowed
     #[arg(long)]
     pub proxy: bool,
@@ -123,7 +127,12 @@ impl Settings {
 
     /// The nemeses that get turns. A copy can harm only through the stores, which only a life has both of.
     pub fn striking(&self) -> Vec<Nemesis> {
-        self.nemeses.iter().copied().filter(|nemesis| self.is_life() || !nemesis.runs_copy()).collect()
+        let strikes = |nemesis: &Nemesis| match nemesis {
+            // A standby rightly stops at a second timeline, and when a clock lets its next step expire.
+            Nemesis::Clock => !self.standby,
+            _ => !nemesis.runs_copy() || (self.is_life() && !self.standby),
+        };
+        self.nemeses.iter().copied().filter(strikes).collect()
     }
 
     /// The workloads that write rows.
@@ -135,8 +144,20 @@ impl Settings {
 
     /// The command that repeats the run.
     pub fn command(&self) -> String {
-        let Self { workloads, nemeses, minutes, seed, rate, copies, data_nodes, backups, proxy, upgrade_from, set } =
-            self;
+        let Self {
+            workloads,
+            nemeses,
+            minutes,
+            seed,
+            rate,
+            copies,
+            data_nodes,
+            backups,
+            standby,
+            proxy,
+            upgrade_from,
+            set,
+        } = self;
         let mut words = vec!["jepsen run".to_owned()];
         words.extend((*workloads != Workload::side_by_side()).then(|| format!("--workload {}", names(workloads))));
         match names(nemeses).as_str() {
@@ -147,6 +168,7 @@ impl Settings {
         words.push(format!("--minutes {minutes} --seed {seed} --rate {rate} --copies {copies}"));
         words.extend((*data_nodes != DATA_NODES).then(|| format!("--data-nodes {data_nodes}")));
         words.extend(backups.then(|| "--backups".to_owned()));
+        words.extend(standby.then(|| "--standby".to_owned()));
         words.extend(proxy.then(|| "--proxy".to_owned()));
         words.extend(upgrade_from.iter().map(|earlier| format!("--upgrade-from {}", earlier.display())));
         words.extend(set.iter().map(|pair| format!("--set {pair}")));

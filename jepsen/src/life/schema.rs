@@ -149,7 +149,7 @@ pub fn tables(tenant_count: i64, copies: u8) -> Vec<String> {
 }
 
 /// The name of each policy, and the query that adds it and returns its job.
-pub fn policies(has_backups: bool, has_tier: bool) -> Vec<(String, String)> {
+pub fn policies(has_backups: bool, has_tier: bool, has_standby: bool) -> Vec<(String, String)> {
     let policy = |kind: &str, function: &str, table: &str, ticks: String| {
         let call = format!("SELECT {function}('{table}', {ticks}, schedule_interval => INTERVAL '4 seconds')");
         (format!("{kind} policy of {table}"), call)
@@ -165,7 +165,10 @@ pub fn policies(has_backups: bool, has_tier: bool) -> Vec<(String, String)> {
     }
     let tiering = |table| policy("tiering", "add_tiering_policy", table, "6".to_owned());
     policies.extend(["readings", "events"].into_iter().filter(|_| has_tier).map(tiering));
-    let backups = "SELECT add_backup_policy(every => '4 seconds', keep_all => '10 seconds', keep_daily => '0 seconds')";
-    policies.extend(has_backups.then(|| ("backup policy".to_owned(), backups.to_owned())));
+    // A standby needs the steps that it has not replayed yet.
+    let kept =
+        if has_standby { "keep_all => '45 seconds', archive_every => '1 second'" } else { "keep_all => '10 seconds'" };
+    let backups = format!("SELECT add_backup_policy(every => '4 seconds', keep_daily => '0 seconds', {kept})");
+    policies.extend(has_backups.then(|| ("backup policy".to_owned(), backups)));
     policies
 }

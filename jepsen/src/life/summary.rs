@@ -18,6 +18,8 @@ const FINDINGS_PRINTED: usize = 10;
 const REQUIRED: [&str; 4] = ["transaction", "check of rows", "check of aggregates", "ALTER TABLE"];
 /// A kind of call that is required in a life with backups.
 pub const BACKUP_CHECK: &str = "check of a backup";
+/// The same in a life with a standby.
+pub const STANDBY_CHECK: &str = "check of the standby";
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Summary {
@@ -35,6 +37,8 @@ pub struct Summary {
     pub copies_read: u64,
     /// Backups of the policy that were listed once and later no more. `None` in a life without backups.
     pub backups_expired: Option<usize>,
+    #[serde(default)]
+    pub has_standby: bool,
     /// Times without an acknowledged transaction that lasted over a second: their ends and lengths, in microseconds.
     pub gaps_us: Vec<(u64, u64)>,
     /// By node, and those of the backups' store.
@@ -90,6 +94,7 @@ impl Summary {
         let tasks = self.tasks.iter().filter(|(_, count)| **count == 0).map(|(task, _)| task.as_str());
         let has_succeeded = |kind: &str| self.calls.get(kind).is_some_and(|counts| counts[0] > 0);
         let required = REQUIRED.into_iter().chain(self.backups_expired.map(|_| BACKUP_CHECK));
+        let required = required.chain(self.has_standby.then_some(STANDBY_CHECK));
         let expiry = (self.backups_expired == Some(0)).then_some("expiry of a backup");
         tasks.chain(required.filter(|kind| !has_succeeded(kind))).chain(expiry).collect()
     }
