@@ -20,7 +20,8 @@ use crate::process::{self, Node};
 use crate::report::{Figure, percentile};
 use crate::tsbs::STEP_SECONDS;
 
-const CREATE_TABLE: &str = "CREATE TABLE cpu (time timestamptz NOT NULL, hostname int, usage float8, load float8)";
+pub(crate) const CREATE_TABLE: &str =
+    "CREATE TABLE cpu (time timestamptz NOT NULL, hostname int, usage float8, load float8)";
 const HOSTS: u64 = 100;
 const CONNECTIONS: u64 = 4;
 /// Rows of one COPY, and of one of its messages: 1,400 x 46 bytes = 63 KiB.
@@ -127,7 +128,7 @@ async fn fill(node: Node, backups: &Backups) -> Result<(), Error> {
     node.wait_until_idle().await
 }
 
-async fn load(url: String, rows: Range<u64>) -> Result<(), Error> {
+pub(crate) async fn load(url: String, rows: Range<u64>) -> Result<(), Error> {
     let (client, mut random) = (ingest::connect(&url).await?, ChaCha8Rng::seed_from_u64(rows.start));
     for rows in pieces(rows, COPY_ROWS) {
         let header = Bytes::from_static(b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0");
@@ -232,7 +233,7 @@ async fn bytes_sent(client: &Client, backup: &str) -> Result<f64, Error> {
     Ok(client.query_one(&query, &[]).await?.try_get(0)?)
 }
 
-async fn check_count(client: &Client, rows: u64) -> Result<(), Error> {
+pub(crate) async fn check_count(client: &Client, rows: u64) -> Result<(), Error> {
     let count: i64 = client.query_one("SELECT count(*) FROM cpu", &[]).await?.try_get(0)?;
     if count == rows as i64 { Ok(()) } else { Err(format!("sent {rows} rows, the table has {count}").into()) }
 }

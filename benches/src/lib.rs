@@ -6,7 +6,8 @@
 //! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
 //! `sdk` loads and reads over gRPC, and `points` loads over HTTP. `catalog` measures the catalog of a large cluster,
 //! and `large_cluster` the planner and placement on it.
-//! `hypertables` measures retention, continuous aggregates and gap filling. `backup` measures backups and restores.
+//! `hypertables` measures retention, continuous aggregates and gap filling. `backup` measures backups and restores,
+//! and `archive` the steps after them.
 //! `keys` measures single rows by key, and runs pgbench. `growth` measures the planning of long and deep expressions.
 //! `scale` measures the costs that must not grow with slots, chunks or tables, and `tier` the scans of tiered chunks.
 //! `repair` runs many data nodes, and loses one.
@@ -27,6 +28,7 @@ pub mod planning;
 pub mod growth;
 pub mod process;
 pub mod backup;
+pub mod archive;
 pub mod repair;
 pub mod scale;
 pub mod tier;

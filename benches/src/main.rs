@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use benches::archive::{self, ArchiveBench};
 use benches::backup::{self, Backups};
 #[cfg(feature = "engine")]
 use benches::engine;
@@ -254,6 +255,22 @@ enum Command {
         #[arg(long, default_value_t = 10)]
         seconds: u64,
     },
+    /// Starts nodes in a temporary folder: the archive's cost, a standby's replay beside COPY, and a failover.
+    Archive {
+        #[command(flatten)]
+        disk: Disk,
+        /// The meridian binary; the one beside this by default.
+        #[arg(long)]
+        binary: Option<PathBuf>,
+        #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+        rows: u64,
+        /// Of the idle cluster.
+        #[arg(long, default_value_t = 10_000)]
+        chunks: u64,
+        /// Time between two steps.
+        #[arg(long, default_value_t = 5000)]
+        period_ms: u64,
+    },
     /// Starts nodes in a temporary folder: an INSERT over many slots beside few, a start with tables beside chunks.
     Scale {
         #[command(flatten)]
@@ -482,6 +499,11 @@ async fn run(command: Command) -> Result<(), Error> {
             let phase = Duration::from_secs(seconds.max(1));
             let backups = Backups { binary, folder: disk.folder, rows, compress, phase };
             report::print(&backup::run(&backups).await?, disk.json);
+        }
+        Command::Archive { disk, binary, rows, chunks, period_ms } => {
+            let bench =
+                ArchiveBench { binary, folder: disk.folder, rows, chunks, period: Duration::from_millis(period_ms) };
+            report::print(&archive::run(&bench).await?, disk.json);
         }
         Command::Scale { program: Program { binary, json }, rows, inserts, slots, tables } => {
             report::print(
