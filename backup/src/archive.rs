@@ -208,7 +208,7 @@ impl StepWriter<'_> {
         self.files.write_descriptor(&step.name, &step.descriptor).await?;
         let mut commands =
             vec![expect(&self.view, ARCHIVE_HEAD), expect(&self.view, ARCHIVE_START), set(ARCHIVE_HEAD, step.name)];
-        commands.extend(self.head.is_none().then(|| set(ARCHIVE_START, step.name.time.0)));
+        commands.extend(self.head.is_none().then(|| set(ARCHIVE_START, chain_start(step.name.number, &self.view))));
         self.runner.change_catalog(commands).await?;
         self.files.publish(&step.name).await
     }
@@ -218,10 +218,20 @@ pub(crate) fn head_of(view: &CatalogView) -> Option<StepName> {
     view.setting(ARCHIVE_HEAD).and_then(StepName::parse)
 }
 
+/// The start of a chain: its first number, and the last backup before it. Times cannot order the two, since a clock
+/// may have been set back.
+fn chain_start(number: u64, view: &CatalogView) -> String {
+    format!("{number} {}", view.setting(LAST_BACKUP).unwrap_or_default())
+}
+
+/// The number of the first step of the head's chain; `None` if that chain has ended.
+pub(crate) fn first_number(view: &CatalogView) -> Option<u64> {
+    view.setting(ARCHIVE_START)?.split(' ').next()?.parse().ok()
+}
+
 /// Whether a backup was completed since the head's chain began.
 pub(crate) fn has_first_backup(view: &CatalogView) -> bool {
-    let time_in = |setting| view.setting(setting).and_then(|time| time.parse::<i64>().ok());
-    time_in(ARCHIVE_START).is_some_and(|start| time_in(LAST_BACKUP) >= Some(start))
+    first_number(view).is_some_and(|number| view.setting(ARCHIVE_START) != Some(&chain_start(number, view)))
 }
 
 pub(crate) fn is_backup_running(view: &CatalogView) -> bool {

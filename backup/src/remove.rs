@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use meridian_client::cluster::CatalogView;
 use meridian_proto::Refusal;
-use meridian_proto::archive::ARCHIVE_START;
 use meridian_proto::sqlstate::{OBJECT_IN_USE, UNDEFINED_OBJECT};
 use meridian_proto::transfer::TransferKind;
 use meridian_store::{Backup, Retention};
 use tracing::info;
 
-use crate::archive::head_of;
+use crate::archive::{first_number, head_of};
 use crate::runner::{Runner, deadline, now, with_hint};
 use crate::writer::StoreWriter;
 
@@ -91,8 +90,7 @@ impl StoreWriter<'_> {
         let base = keep_all.and_then(|keep_all| base_of_window(&own, keep_all)).map_or(0, Backup::number);
         let kept = own.iter().filter(|backup| backup.number() >= base || is_being_restored(&view, backup.number()));
         let first_kept = kept.filter_map(|backup| Some(backup.step()?.number)).min();
-        let start = view.setting(ARCHIVE_START).and_then(|time| time.parse::<i64>().ok());
-        if own.iter().filter_map(Backup::step).all(|step| Some(step.time.0) < start) {
+        if own.iter().filter_map(Backup::step).all(|step| Some(step.number) < first_number(&view)) {
             self.runner.end_chain(&view).await?;
         }
         self.store.archive(self.cluster).delete_below(first_kept.unwrap_or(head.number + 1)).await
