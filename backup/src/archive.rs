@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::cut::Cut;
-use crate::runner::{Runner, deadline, expect, set, unset, with_hint};
+use crate::runner::{Runner, deadline, if_same, set, unset, with_hint};
 use crate::step::{ArchivedStep, StepCatalog, unplaced};
 
 /// Age of the head at which an idle cluster writes a step, to show that the archive is alive.
@@ -109,7 +109,7 @@ impl Runner {
     /// Makes the next backup begin a new chain.
     pub(crate) async fn end_chain(&self, view: &CatalogView) -> Result<(), Refusal> {
         if view.setting(ARCHIVE_START).is_some() {
-            self.change_catalog(vec![expect(view, ARCHIVE_START), unset(ARCHIVE_START)]).await?;
+            self.change_catalog(vec![if_same(view, ARCHIVE_START), unset(ARCHIVE_START)]).await?;
         }
         Ok(())
     }
@@ -207,7 +207,7 @@ impl StepWriter<'_> {
         self.files.check_written(objects.collect()).await?;
         self.files.write_descriptor(&step.name, &step.descriptor).await?;
         let mut commands =
-            vec![expect(&self.view, ARCHIVE_HEAD), expect(&self.view, ARCHIVE_START), set(ARCHIVE_HEAD, step.name)];
+            vec![if_same(&self.view, ARCHIVE_HEAD), if_same(&self.view, ARCHIVE_START), set(ARCHIVE_HEAD, step.name)];
         commands.extend(self.head.is_none().then(|| set(ARCHIVE_START, chain_start(step.name.number, &self.view))));
         self.runner.change_catalog(commands).await?;
         self.files.publish(&step.name).await

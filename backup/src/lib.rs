@@ -8,7 +8,7 @@
 //! Dropping the future of an operation cancels it. The next one continues its work (`checkpoint`, `resume`).
 //!
 //! The `archive` has the `differences` between successive cuts as steps, which the `archiver` writes every few seconds.
-//! A restore finds its steps among its `sources`, and `replay`s them (`roll_forward`). A `standby` never stops doing so.
+//! A restore finds its steps among its `sources`, and `replay`s them (`roll_forward`). A `standby` does so for ever.
 //!
 //! Modules in order; each uses only those above it.
 

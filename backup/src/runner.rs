@@ -95,6 +95,6 @@ pub(crate) fn unset(name: &str) -> Command {
 }
 
 /// Fails its batch if the setting is no longer as in the view.
-pub(crate) fn expect(view: &CatalogView, name: &str) -> Command {
+pub(crate) fn if_same(view: &CatalogView, name: &str) -> Command {
     Command::ExpectSetting { name: name.to_owned(), value: view.setting(name).map(str::to_owned) }
 }

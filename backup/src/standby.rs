@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use crate::archive::may_pass;
-use crate::runner::{Runner, deadline, expect, set, tell_time, unset};
+use crate::runner::{Runner, deadline, if_same, set, tell_time, unset};
 use crate::standby_step::StandbyStep;
 use crate::step::ArchivedStep;
 
@@ -79,7 +79,7 @@ impl Runner {
     }
 
     async fn change_standby(&self, view: &CatalogView, command: Command) -> Result<(), Refusal> {
-        self.change_catalog(vec![expect(view, STANDBY_SOURCE), command]).await.map(drop)
+        self.change_catalog(vec![if_same(view, STANDBY_SOURCE), command]).await.map(drop)
     }
 }
 
@@ -197,7 +197,7 @@ impl Follower<'_> {
 
     /// The error stays, since it tells why the replay has ended early.
     async fn promote(&mut self, view: &CatalogView, last: StepName) -> Result<(), Refusal> {
-        let mut commands = vec![expect(view, STANDBY_POSITION), set(STANDBY_END, last.time.0)];
+        let mut commands = vec![if_same(view, STANDBY_POSITION), set(STANDBY_END, last.time.0)];
         commands.extend([STANDBY_POSITION, STANDBY_SOURCE, STANDBY_PAUSE, STANDBY_PROMOTION].map(unset));
         self.runner.change_catalog(commands).await?;
         info!(as_of = tell_time(last.time), "promoted the standby");

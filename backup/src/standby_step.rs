@@ -14,7 +14,7 @@ use meridian_store::{ArchiveFiles, Depth};
 
 use crate::replay::{ReplayTarget, ReplayTargets, chunks_of};
 use crate::restore::floors;
-use crate::runner::{Runner, expect, set};
+use crate::runner::{Runner, if_same, set};
 use crate::step::{ArchivedStep, CatalogChanges};
 
 pub(crate) struct StandbyStep<'a> {
@@ -48,7 +48,7 @@ impl StandbyStep<'_> {
         }
         let chunks = changed.extract_if(.., |object| matches!(object, CatalogObject::Chunk(_))).collect();
         let allocation = Command::Replay(CatalogReplay { floors, removed: Vec::new(), changed: chunks });
-        let allocated = self.runner.change_catalog(vec![expect(&self.view, STANDBY_POSITION), allocation]).await?;
+        let allocated = self.runner.change_catalog(vec![if_same(&self.view, STANDBY_POSITION), allocation]).await?;
         if allocated.setting(STANDBY_POSITION) != self.view.setting(STANDBY_POSITION) {
             return Ok(());
         }
@@ -78,7 +78,7 @@ impl StandbyStep<'_> {
 
     fn commands(&self, replay: CatalogReplay, phase: ReplayPhase) -> Vec<Command> {
         let position = StandbyPosition { step: self.step.name, phase };
-        vec![expect(&self.view, STANDBY_POSITION), Command::Replay(replay), set(STANDBY_POSITION, position)]
+        vec![if_same(&self.view, STANDBY_POSITION), Command::Replay(replay), set(STANDBY_POSITION, position)]
     }
 
     fn targets(&self) -> Result<ReplayTargets, Refusal> {
