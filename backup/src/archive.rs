@@ -26,6 +26,11 @@ const IDLE_STEP_US: i64 = 60_000_000;
 /// Attempts at a step however long they take. Quick ones are repeated for as long as a failover may last.
 const ATTEMPTS_MIN: usize = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The setting by which a writer that has lost a race holds back the periodic steps: a nonce, and for how many
+/// microseconds. Steps that take longer than their period would else win every race. Each step removes it.
+const ARCHIVE_CLAIM: &str = "archive.claim";
+/// A claim lasts so many times as long as the attempt that has lost.
+const CLAIM_FACTOR: u32 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StepReason {
@@ -96,9 +101,15 @@ impl Runner {
         let (files, until, mut attempts) = (store.archive(cluster), deadline(), 0);
         loop {
             attempts += 1;
+            let started = Instant::now();
             match self.try_step(&files, reason, &mut last_step).await {
                 Err(error) if may_pass(&error) && (attempts < ATTEMPTS_MIN || Instant::now() < until) => {
                     debug!(%error, "the archive takes a new cut");
+                    if reason != StepReason::Period && matches!(error, Refusal::Conflict(_)) {
+                        let wait = (started.elapsed() + RETRY_PAUSE) * CLAIM_FACTOR;
+                        let claim = format!("{} {}", step_nonce()?, wait.as_micros());
+                        self.change_catalog(vec![set(ARCHIVE_CLAIM, claim)]).await?;
+                    }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 written => return written,
@@ -114,13 +125,32 @@ impl Runner {
         Ok(())
     }
 
+    /// A view whose claim, if any, has expired.
+    async fn unclaimed_view(&self) -> Result<Arc<CatalogView>, Refusal> {
+        let mut view = self.cluster.confirmed_view(deadline()).await?;
+        let mut expired = None;
+        while let Some(claim) = view.setting(ARCHIVE_CLAIM).filter(|claim| expired.as_deref() != Some(*claim)) {
+            let wait = claim.split_once(' ').and_then(|(_, micros)| micros.parse().ok()).unwrap_or_default();
+            let mut views = self.cluster.catalog.subscribe();
+            let has_ended = async { views.wait_for(|view| view.setting(ARCHIVE_CLAIM) != Some(claim)).await.is_ok() };
+            // The claimant may have died.
+            let _ = tokio::time::timeout(Duration::from_micros(wait), has_ended).await;
+            expired = Some(claim.to_owned());
+            view = self.cluster.confirmed_view(deadline()).await?;
+        }
+        Ok(view)
+    }
+
     async fn try_step(
         &self,
         files: &ArchiveFiles,
         reason: StepReason,
         last_step: &mut Option<ArchivedStep>,
     ) -> Result<(Cut, StepName), Refusal> {
-        let view = self.cluster.confirmed_view(deadline()).await?;
+        let view = match reason {
+            StepReason::Period => self.unclaimed_view().await?,
+            _ => self.cluster.confirmed_view(deadline()).await?,
+        };
         let name = head_of(&view).filter(|_| view.setting(ARCHIVE_START).is_some());
         if last_step.as_ref().map(|step| step.name) != name {
             *last_step = match name {
@@ -209,6 +239,8 @@ impl StepWriter<'_> {
         let mut commands =
             vec![if_same(&self.view, ARCHIVE_HEAD), if_same(&self.view, ARCHIVE_START), set(ARCHIVE_HEAD, step.name)];
         commands.extend(self.head.is_none().then(|| set(ARCHIVE_START, chain_start(step.name.number, &self.view))));
+        commands.extend((self.reason == StepReason::Period).then(|| if_same(&self.view, ARCHIVE_CLAIM)));
+        commands.push(unset(ARCHIVE_CLAIM));
         self.runner.change_catalog(commands).await?;
         self.files.publish(&step.name).await
     }

@@ -12,7 +12,7 @@ use crate::archive::{StepReason, has_first_backup, is_backup_running};
 use crate::runner::{Runner, now, set};
 use crate::take::BackupOptions;
 
-/// The least pause after a step is the period divided by this. A backup's own step gets its turn then.
+/// The least pause after a step is the period divided by this.
 const PAUSE_DIVISOR: u32 = 5;
 /// Pause after a failed backup.
 const BACKUP_RETRY_PAUSE: Duration = Duration::from_secs(30);

@@ -1,10 +1,11 @@
 //! The continuous archive: any step is restored, and a standby shows each one.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use super::{Folder, call, fill, flip_bit, metric};
 use crate::buckets::post;
-use crate::common::{Node, Sql, meridian, repository};
+use crate::common::{Cluster, Node, Sql, meridian, repository};
 
 /// Steps are written by `pg_switch_wal()` alone.
 const POLICY: &str = "SELECT add_backup_policy('1 day', archive_every => '1 day')";
@@ -254,6 +255,35 @@ async fn a_replay_purges_its_tombstones_and_the_nulls_of_the_backup() {
     restored.run("CALL restore_cluster()").await;
     assert_eq!(restored.one("SELECT count(*), sum(v) FROM t").await, "20000|109995");
     assert_eq!(restored.fail("INSERT INTO t VALUES (0)").await.0, "23502");
+}
+
+#[tokio::test]
+async fn steps_that_outlast_their_period_let_another_node_write_one() {
+    let folder = Folder::new();
+    let cluster = Cluster::start_with(2, 1, &folder.flags());
+    let (writer, other) = (cluster.access[0].connect().await, cluster.access[1].connect().await);
+    writer.run("CREATE TABLE t (time int NOT NULL, a text)").await;
+    writer.run("SELECT create_hypertable('t', 'time', chunk_time_interval => 1)").await;
+    start_archive(&writer, "SELECT add_backup_policy('1 day', archive_every => '100 ms')").await;
+    let load = "INSERT INTO t SELECT n % 40, md5(n::text) FROM generate_series(1, 400) n";
+    writer.run(load).await;
+    let is_done = Cell::new(false);
+    let writes = async {
+        while !is_done.get() {
+            writer.run(load).await;
+        }
+    };
+    let requests = async {
+        for _ in 0..3 {
+            let before = other.one("SELECT archived_count FROM pg_stat_archiver").await;
+            other.run("SELECT pg_switch_wal()").await;
+            let steps = other.one(&format!("SELECT archived_count - {before} FROM pg_stat_archiver")).await;
+            assert!(steps.parse::<u32>().unwrap() < 10, "{steps} steps came first");
+        }
+        other.run("CALL backup_cluster()").await;
+        is_done.set(true);
+    };
+    tokio::join!(writes, requests);
 }
 
 #[tokio::test]
