@@ -101,8 +101,12 @@ async fn ten_thousand_chunks_are_dropped_by_one_call() {
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz NOT NULL)").await;
     sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => INTERVAL '1 minute')").await;
-    let times = "generate_series('2024-01-01Z'::timestamptz, '2024-01-07 22:39Z'::timestamptz, INTERVAL '1 minute')";
-    sql.run(&format!("INSERT INTO m SELECT t FROM {times} t")).await;
+    // On a busy machine, one statement of a development build may not create them all within its timeout.
+    for first in (0..10_000).step_by(500) {
+        let minutes = format!("generate_series({first}, {first} + 499)");
+        sql.run(&format!("INSERT INTO m SELECT timestamptz '2024-01-01Z' + n * INTERVAL '1 minute' FROM {minutes} n"))
+            .await;
+    }
     let begun = Instant::now();
     assert_eq!(sql.one("SELECT count(*) FROM drop_chunks('m', older_than => '2025-01-01Z')").await, "10000");
     println!("10000 chunks were dropped in {:?}", begun.elapsed());
