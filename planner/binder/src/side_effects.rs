@@ -112,6 +112,17 @@ impl StateAccess {
             && !matches!(Self::of_call(call), Some(Self::Advance(_) | Self::ReadSequence | Self::Notify | Self::Sleep))
     }
 
+    /// Whether a query or one of its views has such a call.
+    #[must_use]
+    pub fn has_irreversible_call(statement: &Query) -> bool {
+        let mut is_found = false;
+        visit_with_views(statement, &mut |query| {
+            let mut parts = query.expressions().into_iter().flat_map(Expr::own_parts);
+            is_found |= parts.any(|part| matches!(&part.node, Node::Call(call) if Self::is_irreversible(call)));
+        });
+        is_found
+    }
+
     /// Whether one of these calls can observe one of the `others`, or the other way round.
     #[must_use]
     pub fn interfere_with(own: &[Self], others: &[Self]) -> bool {

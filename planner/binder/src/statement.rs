@@ -253,6 +253,17 @@ impl BoundStatement {
 }
 
 impl BoundOperation {
+    /// The table that the operation writes.
+    #[must_use]
+    pub fn target(&self) -> Option<&Table> {
+        match self {
+            Self::Query(_) | Self::Lock(_) => None,
+            Self::Insert(insert) => Some(&insert.table),
+            Self::Change(change) => Some(&change.table),
+            Self::Merge(merge) => Some(&merge.table),
+        }
+    }
+
     /// The query of the result, and the number of its columns that belong to the result.
     #[must_use]
     pub fn result(&self) -> Option<(&OutputQuery, usize)> {

@@ -167,10 +167,11 @@ impl Binder<'_> {
         let query = self.within_view(&mut inner, &view.name, &view.query);
         self.views = inner.views;
         let query = Arc::new(query.map_err(SqlError::without_place)?);
-        if view.is_plain {
+        if view.is_plain && !(query.locks_rows && self.statement.is_some()) {
             return Ok(self.keep_view(key, query));
         }
-        // The policies within a continuous aggregate are those of its reader, which differs between views.
+        // The policies within a continuous aggregate are those of its reader, which differs between views. Each use of
+        // a locking view has its own part, with its own calls.
         self.views.remove(&key);
         Ok(query)
     }

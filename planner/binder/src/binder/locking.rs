@@ -214,7 +214,7 @@ fn check_lateral(query: &Query) -> Result<()> {
     Ok(())
 }
 
-fn has_outer_join(from: &From) -> bool {
+pub(super) fn has_outer_join(from: &From) -> bool {
     let From::Join(join) = from else { return false };
     join.kind != JoinKind::Inner || deeper(|| has_outer_join(&join.left) || has_outer_join(&join.right))
 }
@@ -274,8 +274,13 @@ fn not_allowed(obstacle: &str) -> SqlError {
 
 fn take_window(query: &mut Query) -> Option<OutputQuery> {
     query.offset.as_ref().or(query.limit.as_ref())?;
+    Some(window_of(query.offset.take(), query.limit.take()))
+}
+
+/// See [`BoundLock::window`].
+pub(super) fn window_of(offset: Option<Expr>, limit: Option<Expr>) -> OutputQuery {
     let null = || Expr::new(Node::Constant(ScalarValue::Int64(None)), Type::Int8);
-    let targets = [query.offset.take(), query.limit.take()].map(|count| count.unwrap_or_else(null)).into();
+    let targets = [offset, limit].map(|count| count.unwrap_or_else(null)).into();
     let names = ["offset", "limit"].map(str::to_owned).into();
-    Some(OutputQuery::new(Query { targets, names, ..Query::default() }, ColumnUse::External))
+    OutputQuery::new(Query { targets, names, ..Query::default() }, ColumnUse::External)
 }

@@ -76,6 +76,7 @@ impl<'a> Binder<'a> {
         let mut after_main = Vec::new();
         if !parts.is_empty() {
             let reader_counts = count_readers(&parts, &main);
+            self.bound_locks(&mut parts, &main, &reader_counts)?;
             choose_stored(&mut parts, &reader_counts);
             after_main = schedule(&mut parts, &main);
         }

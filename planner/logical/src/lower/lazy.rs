@@ -2,7 +2,7 @@
 //! PostgreSQL does. Their subqueries are in `subplans`, and the columns of their views in `pull_up`.
 //!
 //! A statement with side effects may be unable to run twice, and gets a cautious plan at once. That plan is lazy
-//! only around partial functions.
+//! only around partial functions. One that is known to run only once is lazy throughout.
 
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::TreeNodeRecursion;

@@ -9,6 +9,7 @@ use datafusion::logical_expr::{
 };
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{Implementation, Volatility};
+use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, Distinct, Node, Order, Query};
 use meridian_planner_binder::types::Type;
 
@@ -41,6 +42,8 @@ impl Lowering<'_> {
     pub(super) fn query_in(&mut self, frame: Frame, query: &Query, keeps_keys: bool) -> Result<(Rows, Vec<SortExpr>)> {
         if self.frames.is_empty() && query.volatility == Volatility::Effects {
             self.find_interleaved_calls(query);
+            // No second attempt can follow such a call.
+            self.is_lazy |= StateAccess::has_irreversible_call(query);
         }
         if self.frames.is_empty() {
             self.has_effects |= query.volatility == Volatility::Effects || calls_routine(query);
@@ -137,7 +140,7 @@ impl Lowering<'_> {
             || query.correlated_lock.is_some()
             || self.may_fail_beyond_limit(query)?;
         let (mut plan, mut values, order) = match &query.distinct {
-            Some(Distinct::On(on)) if has_late_sets(query, on) => self.distinct_first(plan, query, keys, on)?,
+            Some(Distinct::On(on)) if has_late_targets(query, on) => self.distinct_first(plan, query, keys, on)?,
             _ if is_postponed => self.keys_first(plan, query, keys)?,
             _ => self.targets_first(plan, query, keys, keeps_keys)?,
         };
@@ -295,7 +298,7 @@ impl Lowering<'_> {
         Ok((plan, values, order))
     }
 
-    /// DISTINCT ON keeps the columns of its input, from which the sets are then computed.
+    /// DISTINCT ON keeps the columns of its input, from which the sets and volatile calls are then computed.
     fn distinct_first(
         &mut self,
         plan: LogicalPlan,
@@ -304,10 +307,9 @@ impl Lowering<'_> {
         on: &[usize],
     ) -> Result<(LogicalPlan, Vec<Value>, Vec<SortExpr>)> {
         let inputs = self.columns_of(&Arc::clone(plan.schema()));
-        let early = |(position, target): (usize, &tree::Expr)| {
-            if has_set(target) { Ok(Value::constant(true)) } else { self.target(query, position, keys) }
-        };
-        let values = query.targets.iter().enumerate().map(early).collect::<Result<_>>()?;
+        let is_late = |position: &usize| follows_distinct(query, on, *position);
+        let early = |at: usize| if is_late(&at) { Ok(Value::constant(true)) } else { self.target(query, at, keys) };
+        let values = (0..query.targets.len()).map(early).collect::<Result<_>>()?;
         let Rows { plan, columns } = self.extend(plan, "column", values)?;
         let Rows { plan, mut columns } = self.distinct_on(plan, [columns, inputs].concat(), query, on)?;
         let sort = |order: &Order<usize>| {
@@ -315,7 +317,7 @@ impl Lowering<'_> {
         };
         let order = query.order.iter().map(sort).collect::<Result<Vec<_>>>()?;
         let plan = self.expand_sets(keep_sort(sorted(plan, order.clone()))?, query, &query.targets)?;
-        for position in (0..query.targets.len()).filter(|position| has_set(&query.targets[*position])) {
+        for position in (0..query.targets.len()).filter(is_late) {
             columns[position] = self.target(query, position, keys)?;
         }
         Ok((plan, columns, order))
@@ -366,10 +368,20 @@ pub(crate) fn calls_routine(query: &Query) -> bool {
     query.any(&mut |part, _| matches!(&part.node, Node::Call(call) if matches!(call.function.implementation, Implementation::Routine(_))))
 }
 
-/// Whether the sets come after DISTINCT ON. They do if the query is sorted, and no key has one.
-fn has_late_sets(query: &Query, on: &[usize]) -> bool {
+/// Whether some targets come after DISTINCT ON. That needs a sort whose keys have no set.
+fn has_late_targets(query: &Query, on: &[usize]) -> bool {
     let mut keys = query.order.iter().map(|order| &order.by).chain(on);
-    !query.order.is_empty() && query.targets.iter().any(has_set) && !keys.any(|key| has_set(&query.targets[*key]))
+    !query.order.is_empty()
+        && (query.volatility >= Volatility::Volatile || !query.sets.is_empty())
+        && !keys.any(|key| has_set(&query.targets[*key]))
+        && (0..query.targets.len()).any(|position| follows_distinct(query, on, position))
+}
+
+fn follows_distinct(query: &Query, on: &[usize], position: usize) -> bool {
+    let target = &query.targets[position];
+    (has_set(target) || target.volatility() >= Volatility::Volatile)
+        && !on.contains(&position)
+        && query.order.iter().all(|order| order.by != position)
 }
 
 /// Whether the select list must also run for the rows before an OFFSET.
@@ -389,6 +401,9 @@ fn has_computed_limit(query: &Query) -> bool {
 
 /// Whether the select list is computed after the sort and the limit.
 fn postponed(query: &Query) -> bool {
+    if let Some(Distinct::On(on)) = &query.distinct {
+        return has_late_targets(query, on);
+    }
     let is_key = |position: usize| query.order.iter().any(|order| order.by == position);
     let is_late = |(position, target): (usize, &tree::Expr)| {
         !is_key(position) && (has_set(target) || target.volatility() >= Volatility::Volatile)

@@ -39,6 +39,7 @@ impl WriteExecutor<'_> {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         self.prepare_checker_calls(operation, catalog);
+        self.session.write_state_mut().target = operation.target().map(|table| table.id);
         let (table, inserts, changes): (_, _, Vec<Option<&Vec<usize>>>) = match operation {
             BoundOperation::Query(_) | BoundOperation::Lock(_) => return Ok(()),
             _ if catalog.triggers().next().is_none() => return Ok(()),
@@ -67,6 +68,7 @@ impl WriteExecutor<'_> {
 
     /// Queues the AFTER STATEMENT triggers of the running operation.
     pub(super) fn end_operation(&mut self) {
+        self.session.write_state_mut().target = None;
         if let WriteState { triggers: Some(triggers), queue, .. } = self.session.write_state_mut() {
             enqueue(queue, triggers.at_end.drain(..).rev());
         }

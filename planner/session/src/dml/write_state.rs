@@ -26,6 +26,8 @@ pub(crate) struct WriteState {
     pub(super) has_changing_parts: bool,
     /// Whether ON CONFLICT or the action of a foreign key may call a function that writes.
     pub(super) checker_calls_write: bool,
+    /// The table of the running operation.
+    pub target: Option<TableId>,
     /// The table whose rows DDL rewrites, whatever its policies hide.
     pub rewritten: Option<TableId>,
     /// The rows of an operation that changes them one at a time. Its functions may change all others.

@@ -204,6 +204,7 @@ impl Session {
         let mut session = self.split();
         let known = self.code.running.writes.pending.clone().map(|(table, rows)| (table, Some(rows)));
         session.code.level.pending.extend(known.or(changed.map(|table| (table, None))));
+        session.code.level.targets.extend(self.code.running.writes.target);
         let borrower = Arc::new(Borrower::new(Some(session)));
         for host in self.code.running.forked_from.iter().chain([&self.code.host]) {
             host.caller().borrower = Arc::downgrade(&borrower);

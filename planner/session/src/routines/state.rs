@@ -53,6 +53,8 @@ pub(super) struct Level {
     pub is_in_definer: bool,
     /// Rows that enclosing statements have read and are about to replace; `None` for any row of the table.
     pub pending: Vec<PendingRows>,
+    /// The tables of the writes whose expressions have called this code.
+    pub targets: Vec<TableId>,
     /// The data node to whose chunks `distributed_exec` limits the statement.
     pub node: Option<NodeId>,
     /// The scope of the running statement, as its environment holds it.
@@ -131,9 +133,9 @@ impl SessionHost {
 }
 
 impl Code {
-    /// Whether an enclosing statement is about to replace rows of a table.
+    /// Whether an enclosing statement is about to write rows of a table.
     pub(crate) fn is_changing(&self, table: TableId) -> bool {
-        self.level.pending.iter().any(|(changed, _)| *changed == table)
+        self.level.targets.contains(&table) || self.level.pending.iter().any(|(changed, _)| *changed == table)
     }
 
     pub(crate) fn new(gateway: &Arc<GatewayContext>, cursors: &Cursors) -> Self {

@@ -103,3 +103,50 @@ WITH c AS (SELECT id FROM t WHERE tick(id) > 1) SELECT id FROM c LIMIT 1;
 SELECT calls();
 SELECT EXISTS (SELECT FROM t WHERE tick(id) > 0);
 SELECT calls();
+
+-- DISTINCT ON makes calls only for the rows that it keeps.
+CREATE TABLE k (id int PRIMARY KEY, g int, v int);
+INSERT INTO k SELECT i, i / 3, CASE i WHEN 10 THEN 2147483647 ELSE i END FROM generate_series(1, 10) i;
+SELECT DISTINCT ON (g) g, nextval('n'), currval('n') FROM k ORDER BY g, id DESC;
+SELECT calls();
+SELECT DISTINCT ON (g) g, nextval('n') FROM k ORDER BY g DESC, id LIMIT 2 OFFSET 1;
+SELECT calls();
+SELECT DISTINCT ON (g) g, tick(id), (SELECT count(*) FROM k x WHERE x.g = k.g) FROM k ORDER BY g, id LIMIT 2;
+SELECT calls();
+SELECT DISTINCT ON (count(*)) count(*), g, nextval('n') FROM k GROUP BY g ORDER BY 1, 2;
+SELECT calls();
+SELECT DISTINCT ON (dev) dev, id, nextval('n') FROM m ORDER BY dev, time DESC LIMIT 3;
+SELECT calls();
+
+-- A locking subquery ends with its reader.
+SELECT * FROM (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE) x LIMIT 2;
+SELECT calls();
+SELECT * FROM (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE) x WHERE id > 3 LIMIT 2 OFFSET 1;
+SELECT calls();
+SELECT * FROM (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE SKIP LOCKED) x WHERE id % 2 = 0 LIMIT 2;
+SELECT calls();
+SELECT * FROM (SELECT id, tick(id) FROM k ORDER BY id LIMIT 5 FOR UPDATE) x LIMIT 9223372036854775807 OFFSET 2;
+SELECT calls();
+SELECT id FROM (SELECT id FROM k ORDER BY id LIMIT 5 FOR UPDATE) x WHERE id > 3 LIMIT 1;
+WITH c AS (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE) SELECT * FROM c LIMIT 2;
+SELECT calls();
+WITH c AS (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE) SELECT * FROM c WHERE id = 3;
+SELECT calls();
+SELECT EXISTS (SELECT tick(id) FROM k FOR UPDATE);
+SELECT calls();
+CREATE VIEW locking AS SELECT id, nextval('n') AS a FROM k WHERE id < 3 FOR UPDATE;
+SELECT count(*) FROM locking x, locking y WHERE x.a = y.a;
+SELECT calls();
+
+-- A statement that cannot run twice avoids an overflow at once.
+SELECT setval('n', 0), v + 1 FROM k ORDER BY id LIMIT 1;
+SELECT set_config('a.b', 'c', true), w FROM (SELECT id, v + 1 AS w FROM k) x JOIN t USING (id) ORDER BY 2;
+
+-- A function leaves the definition of its statement's table alone.
+CREATE FUNCTION emptied() RETURNS int LANGUAGE plpgsql AS $$BEGIN TRUNCATE t; RETURN 1; END$$;
+CREATE FUNCTION widened() RETURNS int LANGUAGE plpgsql AS $$BEGIN ALTER TABLE t ADD x int; RETURN 1; END$$;
+INSERT INTO t SELECT emptied();
+--> error 55006
+INSERT INTO t VALUES (widened());
+--> error 55006
+SELECT count(*) FROM t;
