@@ -15,7 +15,7 @@ use meridian_proto::{Refusal, TimeUs, Ts};
 use meridian_store::{ARCHIVE_FORMAT_VERSION, ArchiveFiles, step_nonce};
 use prost::Message;
 use tokio::time::Instant;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use crate::cut::Cut;
 use crate::runner::{Runner, deadline, if_same, set, unset, with_hint};
@@ -109,6 +109,7 @@ impl Runner {
                         let wait = (started.elapsed() + RETRY_PAUSE) * CLAIM_FACTOR;
                         let claim = format!("{} {}", step_nonce()?, wait.as_micros());
                         self.change_catalog(vec![set(ARCHIVE_CLAIM, claim)]).await?;
+                        info!(?wait, "holds back the archive's periodic steps for a requested one");
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
@@ -133,8 +134,9 @@ impl Runner {
             let wait = claim.split_once(' ').and_then(|(_, micros)| micros.parse().ok()).unwrap_or_default();
             let mut views = self.cluster.catalog.subscribe();
             let has_ended = async { views.wait_for(|view| view.setting(ARCHIVE_CLAIM) != Some(claim)).await.is_ok() };
-            // The claimant may have died.
-            let _ = tokio::time::timeout(Duration::from_micros(wait), has_ended).await;
+            if tokio::time::timeout(Duration::from_micros(wait), has_ended).await.is_err() {
+                info!("a requested step has not come, so the archive's periodic steps go on");
+            }
             expired = Some(claim.to_owned());
             view = self.cluster.confirmed_view(deadline()).await?;
         }
@@ -176,7 +178,10 @@ impl Runner {
 impl StepWriter<'_> {
     /// Returns the new head.
     async fn write(self, cut: &Cut) -> Result<ArchivedStep, Refusal> {
-        let (name, catalog) = (self.name(cut)?, Arc::new(StepCatalog::new(cut.catalog(unplaced)?)));
+        let objects = |has_chunks| cut.catalog(cut.chunks().take_while(|_| has_chunks).map(|chunk| unplaced(chunk)));
+        let catalog =
+            Arc::new(StepCatalog::of_view(&cut.view, self.head.as_ref().map(|head| &*head.catalog), objects)?);
+        let name = self.name(cut)?;
         let descriptor = StepDescriptor {
             format: ARCHIVE_FORMAT_VERSION,
             name: name.to_string(),
@@ -190,7 +195,7 @@ impl StepWriter<'_> {
             let changes = step.catalog.changes_since(&head.catalog);
             let is_idle = changes.is_empty() && step.descriptor.objects.is_empty();
             if is_idle && self.reason == StepReason::Period && name.time.0 - head.name.time.0 < IDLE_STEP_US {
-                return Ok(head.clone());
+                return Ok(ArchivedStep { catalog: step.catalog, ..head.clone() });
             }
             step.descriptor.since = head.cut().snapshot.0;
             step.descriptor.last_removal =

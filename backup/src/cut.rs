@@ -81,18 +81,19 @@ impl Cut {
     /// The backup's contents, given an image for each chunk.
     pub fn contents(&self, images: Vec<wire::ChunkImage>) -> Result<wire::BackupContents, Refusal> {
         let wire::CutFacts { marks, alterations, gaps, .. } = self.facts.clone();
-        let catalog = self.catalog(Chunk::clone)?.into_iter().map(Into::into).collect();
+        let catalog =
+            self.catalog(self.chunks().map(|chunk| Chunk::clone(chunk)))?.into_iter().map(Into::into).collect();
         Ok(wire::BackupContents { catalog, images, marks, alterations, gaps })
     }
 
-    pub fn catalog(&self, stored_form: fn(&Chunk) -> Chunk) -> Result<Vec<CatalogObject>, Refusal> {
+    pub fn catalog(&self, chunks: impl IntoIterator<Item = Chunk>) -> Result<Vec<CatalogObject>, Refusal> {
         let view = &self.view;
         let mut oids: BTreeSet<u32> = view.databases().flat_map(|of| [of.id.0, of.id.public_schema()]).collect();
         oids.extend(self.tables().map(|table| table.id.0).chain(self.objects().map(|object| object.oid)));
         let mut catalog: Vec<_> = oids.iter().map(|oid| CatalogObject::Access((*view.access(*oid)).clone())).collect();
         catalog.extend(view.databases().map(|database| CatalogObject::Database(Database::clone(database))));
         catalog.extend(self.tables().map(|table| CatalogObject::Table(Table::clone(table))));
-        catalog.extend(self.chunks().map(|chunk| CatalogObject::Chunk(stored_form(chunk))));
+        catalog.extend(chunks.into_iter().map(CatalogObject::Chunk));
         for object in self.objects() {
             catalog.push(CatalogObject::Object(self.with_position(object)?));
             let name = sequence_reached(object.oid);

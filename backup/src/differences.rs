@@ -8,7 +8,7 @@ use meridian_client::cluster::data::is_dead;
 use meridian_proto::catalog::Table;
 use meridian_proto::wire::archive_client::ArchiveClient;
 use meridian_proto::wire::{ChunkToArchive, DifferencesRequest, StepObject, StepTable};
-use meridian_proto::{ChunkId, NodeId, Refusal, WIRE_VERSION};
+use meridian_proto::{ChunkId, NodeId, Refusal, TableId, WIRE_VERSION};
 
 use crate::cut::Cut;
 use crate::runner::Runner;
@@ -22,31 +22,31 @@ impl Runner {
         cut: &Cut,
         key_id: u64,
     ) -> Result<(Vec<StepObject>, Vec<StepTable>), Refusal> {
-        let mut by_node = BTreeMap::<NodeId, Vec<ChunkToArchive>>::new();
+        let mut by_node = BTreeMap::<NodeId, (Vec<ChunkToArchive>, Vec<TableId>)>::new();
+        let has_same_chunks = head.catalog.has_chunks_of(&cut.view);
         for chunk in cut.chunks() {
-            let is_new = head.catalog.chunk(chunk.id).is_none();
-            by_node.entry(chunk.primary).or_default().push(ChunkToArchive {
-                chunk: chunk.id.0,
-                epoch: chunk.epoch.0,
-                is_new,
-            });
+            let is_new = !has_same_chunks && head.catalog.chunk(chunk.id).is_none();
+            let (chunks, tables) = by_node.entry(chunk.primary).or_default();
+            chunks.push(ChunkToArchive { chunk: chunk.id.0, epoch: chunk.epoch.0, is_new });
+            tables.extend((tables.last() != Some(&chunk.table)).then_some(chunk.table));
         }
-        let calls = by_node.into_iter().map(|(node, chunks)| {
+        let calls = by_node.into_iter().map(|(node, (chunks, tables))| {
             let request = DifferencesRequest {
                 wire_version: WIRE_VERSION,
                 catalog_version: cut.view.version().0,
                 number: head.name.number + 1,
                 since: head.cut().snapshot.0,
                 upto: cut.mark.snapshot.0,
-                tables: tables_of(cut, chunks.iter().map(|chunk| chunk.chunk)),
+                tables: stored_tables(cut, tables),
                 chunks,
                 key_id,
             };
             self.ask_for_differences(node, request, cut)
         });
         let objects = try_join_all(calls.collect::<Vec<_>>()).await?.concat();
-        let tables = tables_of(cut, objects.iter().flat_map(|object| object.chunks.iter().copied()));
-        Ok((objects, tables))
+        let chunks = objects.iter().flat_map(|object| &object.chunks);
+        let tables: BTreeSet<_> = chunks.filter_map(|id| Some(cut.view.chunk(ChunkId(*id))?.table)).collect();
+        Ok((objects, stored_tables(cut, tables)))
     }
 
     async fn ask_for_differences(
@@ -75,8 +75,7 @@ impl Runner {
     }
 }
 
-fn tables_of(cut: &Cut, chunks: impl Iterator<Item = u64>) -> Vec<StepTable> {
-    let ids: BTreeSet<_> = chunks.filter_map(|id| Some(cut.view.chunk(ChunkId(id))?.table)).collect();
+fn stored_tables(cut: &Cut, ids: impl IntoIterator<Item = TableId>) -> Vec<StepTable> {
     let stored = |table: &Table| StepTable { table: table.id.0, schema: Some(table.schema.clone().into()) };
     ids.into_iter().filter_map(|id| Some(stored(cut.view.table(id)?))).collect()
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meridian_client::cluster::CatalogView;
 use meridian_proto::archive::StepName;
 use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Chunk, Table};
 use meridian_proto::job::JobHistory;
@@ -24,7 +25,15 @@ pub(crate) struct ArchivedStep {
 
 /// The objects of a backup's catalog, without the places of chunks and the runs of jobs.
 #[derive(Clone, Default)]
-pub(crate) struct StepCatalog(BTreeMap<CatalogObjectKey, CatalogObject>);
+pub(crate) struct StepCatalog {
+    /// Shared by the steps between which no chunk has come or gone, so that their cost does not grow with the chunks.
+    chunks: Arc<ObjectMap>,
+    others: ObjectMap,
+    /// The view of the cut, if this node has taken it.
+    view: Option<Arc<CatalogView>>,
+}
+
+type ObjectMap = BTreeMap<CatalogObjectKey, CatalogObject>;
 
 #[derive(Default)]
 pub(crate) struct CatalogChanges {
@@ -43,13 +52,14 @@ impl ArchivedStep {
                 Arc::new(StepCatalog::new(stored.objects.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?))
             }
         };
-        let mut catalog = StepCatalog::clone(&checkpoint);
+        let mut catalog = StepCatalog { view: None, ..StepCatalog::clone(&checkpoint) };
         for key in &descriptor.removed {
-            catalog.0.remove(&key.clone().try_into()?);
+            let key = key.clone().try_into()?;
+            catalog.map_of(&key).remove(&key);
         }
         for object in &descriptor.changed {
             let object = CatalogObject::try_from(object.clone())?;
-            catalog.0.insert(object.key(), object);
+            catalog.map_of(&object.key()).insert(object.key(), object);
         }
         Ok(Self { name, descriptor, catalog: Arc::new(catalog), checkpoint })
     }
@@ -67,42 +77,68 @@ impl StepCatalog {
             }
             (object.key(), object)
         });
-        Self(keyed.collect())
+        let (chunks, others): (Vec<_>, Vec<_>) = keyed.partition(|(key, _)| matches!(key, CatalogObjectKey::Chunk(_)));
+        Self { chunks: Arc::new(chunks.into_iter().collect()), others: others.into_iter().collect(), view: None }
     }
 
+    /// The catalog of a cut. `objects` is asked for chunks only if they may differ from those of `earlier`.
+    pub fn of_view(
+        view: &Arc<CatalogView>,
+        earlier: Option<&Self>,
+        objects: impl FnOnce(bool) -> Result<Vec<CatalogObject>, Refusal>,
+    ) -> Result<Self, Refusal> {
+        let known = earlier.filter(|earlier| earlier.has_chunks_of(view)).map(|earlier| Arc::clone(&earlier.chunks));
+        let Self { chunks, others, .. } = Self::new(objects(known.is_none())?);
+        Ok(Self { chunks: known.unwrap_or(chunks), others, view: Some(Arc::clone(view)) })
+    }
+
+    /// Whether a view surely has the same chunks.
+    pub fn has_chunks_of(&self, view: &CatalogView) -> bool {
+        self.view.as_ref().is_some_and(|own| own.has_chunks_of(view))
+    }
+
+    fn map_of(&mut self, key: &CatalogObjectKey) -> &mut ObjectMap {
+        if matches!(key, CatalogObjectKey::Chunk(_)) { Arc::make_mut(&mut self.chunks) } else { &mut self.others }
+    }
+
+    /// In the order of the keys.
     pub fn objects(&self) -> impl Iterator<Item = &CatalogObject> {
-        self.0.values()
+        let first_chunk = CatalogObjectKey::Chunk(ChunkId(0));
+        let (before, after) = (self.others.range(..&first_chunk), self.others.range(&first_chunk..));
+        before.chain(&*self.chunks).chain(after).map(|(_, object)| object)
     }
 
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
-        self.objects().filter_map(|object| if let CatalogObject::Table(table) = object { Some(table) } else { None })
+        self.others.values().filter_map(|of| if let CatalogObject::Table(table) = of { Some(table) } else { None })
     }
 
     pub fn chunk(&self, id: ChunkId) -> Option<&Chunk> {
-        if let CatalogObject::Chunk(chunk) = self.0.get(&CatalogObjectKey::Chunk(id))? { Some(chunk) } else { None }
+        if let CatalogObject::Chunk(chunk) = self.chunks.get(&CatalogObjectKey::Chunk(id))? {
+            Some(chunk)
+        } else {
+            None
+        }
     }
 
     pub fn role(&self, id: RoleId) -> Option<&Role> {
-        if let CatalogObject::Role(role) = self.0.get(&CatalogObjectKey::Role(id))? { Some(role) } else { None }
+        if let CatalogObject::Role(role) = self.others.get(&CatalogObjectKey::Role(id))? { Some(role) } else { None }
     }
 
+    /// In the order of the keys.
     pub fn changes_since(&self, earlier: &Self) -> CatalogChanges {
-        let (mut changes, mut earlier) = (CatalogChanges::default(), earlier.0.iter().peekable());
-        for (key, object) in &self.0 {
-            while let Some((gone, _)) = earlier.next_if(|(other, _)| *other < key) {
-                changes.removed.push(gone.clone());
-            }
-            if earlier.next_if(|(other, _)| *other == key).is_none_or(|(_, was)| was != object) {
-                changes.changed.push(object.clone());
-            }
+        let mut changes = CatalogChanges::default();
+        changes.add(&earlier.others, &self.others);
+        if !Arc::ptr_eq(&earlier.chunks, &self.chunks) {
+            changes.add(&earlier.chunks, &self.chunks);
+            changes.changed.sort_by_cached_key(CatalogObject::key);
+            changes.removed.sort();
         }
-        changes.removed.extend(earlier.map(|(gone, _)| gone.clone()));
         changes
     }
 
     /// Whether the changes drop or rename one of this catalog's tables or databases.
     pub fn loses_name_by(&self, changes: &CatalogChanges) -> bool {
-        let is_renamed = |now: &CatalogObject| match (self.0.get(&now.key()), now) {
+        let is_renamed = |now: &CatalogObject| match (self.others.get(&now.key()), now) {
             (Some(CatalogObject::Table(was)), CatalogObject::Table(now)) => {
                 (&was.namespace, &was.name) != (&now.namespace, &now.name)
             }
@@ -118,6 +154,19 @@ impl StepCatalog {
 impl CatalogChanges {
     pub fn is_empty(&self) -> bool {
         self.changed.is_empty() && self.removed.is_empty()
+    }
+
+    fn add(&mut self, earlier: &ObjectMap, later: &ObjectMap) {
+        let mut earlier = earlier.iter().peekable();
+        for (key, object) in later {
+            while let Some((gone, _)) = earlier.next_if(|(other, _)| *other < key) {
+                self.removed.push(gone.clone());
+            }
+            if earlier.next_if(|(other, _)| *other == key).is_none_or(|(_, was)| was != object) {
+                self.changed.push(object.clone());
+            }
+        }
+        self.removed.extend(earlier.map(|(gone, _)| gone.clone()));
     }
 }
 

@@ -264,7 +264,7 @@ enum Command {
         binary: Option<PathBuf>,
         #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1..))]
         rows: u64,
-        /// Of the idle cluster.
+        /// Number of chunks in the cluster whose idle step is measured.
         #[arg(long, default_value_t = 10_000)]
         chunks: u64,
         /// Time between two steps.

@@ -348,6 +348,14 @@ impl CatalogView {
         })
     }
 
+    /// Whether the two views surely have the same chunks, tables and databases.
+    #[must_use]
+    pub fn has_chunks_of(&self, other: &Self) -> bool {
+        self.chunks_by_id.ptr_eq(&other.chunks_by_id)
+            && Arc::ptr_eq(&self.tables, &other.tables)
+            && Arc::ptr_eq(&self.databases, &other.databases)
+    }
+
     /// Whether surely no DDL lies between the two views.
     #[must_use]
     pub fn has_definitions_of(&self, other: &Self) -> bool {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use futures::future::{join, try_join_all};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use meridian_engine::pace::breathe;
 use meridian_engine::{DeletedRows, DifferenceSpec, Shard};
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, ShardId, TableId, TransactionId, Ts, wire};
@@ -116,8 +117,14 @@ type BegunRead = (DifferenceSpec, TableId, Vec<(TransactionId, ChunkId)>);
 
 /// Runs on the shard.
 async fn begin_reads(shard: Shard, chunks: Vec<(DifferenceSpec, TableId)>) -> Result<Vec<BegunRead>, Refusal> {
-    let shard = &shard;
-    let begun = stream::iter(chunks).map(|(spec, table)| async move {
+    let (shard, mut changed) = (&shard, Vec::new());
+    for some in chunks.chunks(READS_AT_ONCE) {
+        breathe().await;
+        for (spec, table) in some {
+            changed.extend((!shard.fence_if_idle(*spec)?).then_some((*spec, *table)));
+        }
+    }
+    let begun = stream::iter(changed).map(|(spec, table)| async move {
         Ok(shard.begin_difference(spec).await?.map(|intents| (spec, table, intents)))
     });
     begun.buffer_unordered(READS_AT_ONCE).try_filter_map(|begun| std::future::ready(Ok(begun))).try_collect().await

@@ -15,8 +15,9 @@ const RECORD_BYTES_MIN: usize = 1 << 20;
 const RECORD_BYTES_MAX: usize = 4 << 20;
 /// Size from which records are written as an object. Most objects then take one request.
 const OBJECT_BYTES: usize = 4 << 20;
-/// The quickest regular level. The archive is read seldom, and kept for days only.
-const ZSTD_LEVEL: i32 = 1;
+/// Finds repetitions but codes no entropy: a tenth more bytes than level 1, in at most a third of its time. The
+/// archive is read seldom, and kept for days only.
+const ZSTD_LEVEL: i32 = -1;
 
 pub(super) struct RecordWriter {
     files: ArchiveFiles,

@@ -22,8 +22,8 @@ use crate::disk::Disk;
 use crate::error::{EngineError, flaw};
 use crate::memtable::{Commits, Reading, VersionedRows};
 use crate::pace::breathe;
-use crate::replica::ANY_TIME;
 use crate::replica::planted::{Bug, is_planted};
+use crate::replica::{ANY_TIME, Step};
 use crate::visibility::{Outcome, View};
 
 #[derive(Clone, Copy, Debug)]
@@ -66,15 +66,25 @@ impl<D: Disk> Shard<D> {
         spec: DifferenceSpec,
     ) -> Result<Option<Vec<(TransactionId, ChunkId)>>, Refusal> {
         breathe().await;
-        let DifferenceSpec { chunk, epoch, since, upto } = spec;
-        let is_idle =
-            || since.map_or(Ok(false), |since| self.invalidations(chunk, epoch, since).map(|times| times.is_empty()));
-        if is_planted(Bug::IdleChunkNotFenced) && is_idle()? {
+        if self.fence_if_idle(spec)? {
             return Ok(None);
         }
+        let intents = self.begin_read(spec.chunk, spec.epoch, spec.upto).await?;
+        Ok((!self.fence_if_idle(spec)?).then_some(intents))
+    }
+
+    /// The fast path of [`Self::begin_difference`]. Returns whether the chunk has not changed, and cannot any more.
+    pub fn fence_if_idle(&self, spec: DifferenceSpec) -> Result<bool, Refusal> {
+        self.inner().check_alive()?;
+        let chunk = self.inner().chunk(spec.chunk)?;
+        let Some(since) = spec.since.filter(|_| !chunk.is_leaving()) else { return Ok(false) };
+        let replica = &mut chunk.state.borrow_mut().replica;
+        let has_intents = replica.state().stages.values().any(|stage| stage.times.ranges().next().is_some());
+        if has_intents || replica.state().invalidations.since(since).next().is_some() {
+            return Ok(false);
+        }
         // R4: an idle chunk is read too, or a slow commit could still get a timestamp below `upto`.
-        let intents = self.begin_read(chunk, epoch, upto).await?;
-        Ok((!is_idle()?).then_some(intents))
+        Ok(is_planted(Bug::IdleChunkNotFenced) || matches!(replica.begin_read(spec.epoch, spec.upto)?, Step::Done(())))
     }
 
     /// [`Self::begin_difference`] must come first. `columns` are those of the table at `upto`.
@@ -161,12 +171,14 @@ impl<D: Disk> Difference<D> {
         // A run stores commands in place of commits, and its last ones may have been rolled back.
         let stored = |row: usize| rows.commits.as_ref().map_or(Ts(0), |commits| commits.get(row));
         let (count, seen_upto) = (rows.batch.num_rows(), segment.seen_upto(&self.view));
-        let undeleted = BooleanBuffer::collect_bool(count, |row| {
+        let is_left = |row: usize| {
             seen_upto.is_none_or(|upto| stored(row) <= upto) && hidden.binary_search(&(row as u32)).is_err()
-        });
+        };
+        let undeleted =
+            (seen_upto.is_some() || !hidden.is_empty()).then(|| BooleanBuffer::collect_bool(count, is_left));
         let each = || Commits::Each((0..count).map(|row| stored(row).0).collect());
         let commits = self.commit_of_run(segment).map_or_else(each, Commits::All);
-        Ok(VersionedRows { batch: rows.batch, commits, undeleted: Some(undeleted) })
+        Ok(VersionedRows { batch: rows.batch, commits, undeleted })
     }
 
     fn commit_of_run(&self, segment: &LiveSegment<D::File>) -> Option<Ts> {
@@ -175,15 +187,28 @@ impl<D: Disk> Difference<D> {
     }
 
     fn select(&self, rows: &VersionedRows) -> Result<RecordBatch, ArrowError> {
-        let mut candidates = Candidates::try_new(&rows.batch, &self.deletions.schema, self.deletions.time)?;
-        let mut mask = Vec::with_capacity(rows.batch.num_rows());
-        for row in 0..rows.batch.num_rows() {
-            let commit = rows.commits.get(row);
-            let is_visible = self.view.sees(commit) && rows.undeleted.as_ref().is_none_or(|mask| mask.value(row));
-            mask.push(is_visible && self.selection.has(&mut candidates, row, commit)?);
+        let mut selected = rows.batch.project(&self.positions)?;
+        if !self.has_all(rows) {
+            let mut candidates = Candidates::try_new(&rows.batch, &self.deletions.schema, self.deletions.time)?;
+            let mut mask = Vec::with_capacity(rows.batch.num_rows());
+            for row in 0..rows.batch.num_rows() {
+                let commit = rows.commits.get(row);
+                let is_visible = self.view.sees(commit) && rows.undeleted.as_ref().is_none_or(|mask| mask.value(row));
+                mask.push(is_visible && self.selection.has(&mut candidates, row, commit)?);
+            }
+            selected = filter_record_batch(&selected, &BooleanArray::from(mask))?;
         }
-        let selected = filter_record_batch(&rows.batch.project(&self.positions)?, &BooleanArray::from(mask))?;
         RecordBatch::try_new(SchemaRef::clone(&self.projected), selected.columns().to_vec())
+    }
+
+    /// The fast path for rows that were only inserted.
+    fn has_all(&self, rows: &VersionedRows) -> bool {
+        let is_new = |commit: Ts| self.view.sees(commit) && Some(commit) > self.selection.all_above;
+        rows.undeleted.as_ref().is_none_or(|mask| mask.count_set_bits() == mask.len())
+            && match &rows.commits {
+                Commits::All(commit) => is_new(*commit),
+                Commits::Each(commits) => commits.iter().all(|commit| is_new(Ts(*commit))),
+            }
     }
 }
 

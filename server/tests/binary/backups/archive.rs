@@ -3,6 +3,8 @@
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
+use nix::sys::signal::Signal;
+
 use super::{Folder, call, fill, flip_bit, metric};
 use crate::buckets::post;
 use crate::common::{Cluster, Node, Sql, meridian, repository};
@@ -284,6 +286,43 @@ async fn steps_that_outlast_their_period_let_another_node_write_one() {
         is_done.set(true);
     };
     tokio::join!(writes, requests);
+}
+
+#[tokio::test]
+async fn periodic_steps_go_on_after_the_claim_of_a_hung_node_has_expired() {
+    let folder = Folder::new();
+    let cluster = Cluster::start_with(3, 1, &folder.flags());
+    let (writer, other) = (cluster.access[0].connect().await, cluster.access[1].connect().await);
+    writer.run("CREATE TABLE t (a int)").await;
+    start_archive(&writer, "SELECT add_backup_policy('1 day', archive_every => '100 ms')").await;
+    let claim_count = || cluster.access[1].log().matches("holds back the archive's periodic steps").count();
+    let step_count = async || writer.one("SELECT archived_count FROM pg_stat_archiver").await.parse::<u32>().unwrap();
+    let load = async {
+        loop {
+            writer.run("INSERT INTO t VALUES (1)").await;
+        }
+    };
+    let requests = async {
+        loop {
+            other.try_rows("SELECT pg_switch_wal()").await.ok();
+        }
+    };
+    // The claimant may write its step before the signal reaches it.
+    let hangs = async {
+        while !cluster.access[0].log().contains("a requested step has not come") {
+            let known = claim_count();
+            crate::common::until("the other node claims a step", || claim_count() > known).await;
+            cluster.access[1].signal(Signal::SIGSTOP);
+            let later = step_count().await + 2;
+            writer.wait_for(&format!("SELECT archived_count >= {later} FROM pg_stat_archiver"), &["t"]).await;
+            cluster.access[1].signal(Signal::SIGCONT);
+        }
+    };
+    tokio::select! {
+        () = load => {}
+        () = requests => {}
+        () = hangs => {}
+    }
 }
 
 #[tokio::test]
