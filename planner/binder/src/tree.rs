@@ -591,6 +591,20 @@ impl Source {
 }
 
 impl From {
+    /// Whether a relation is on a side of a join that does not pass on its rows as they are.
+    #[must_use]
+    pub fn is_nullable(&self, index: usize) -> bool {
+        let mut from = self;
+        while let Self::Join(join) = from {
+            from = match (&join.kind, join.right.relations().contains(&index)) {
+                (JoinKind::Inner | JoinKind::Left, false) => &join.left,
+                (JoinKind::Inner | JoinKind::Right, true) => &join.right,
+                _ => return true,
+            };
+        }
+        false
+    }
+
     #[must_use]
     pub fn conditions(&self) -> Vec<&Expr> {
         let (mut found, mut rest) = (Vec::new(), vec![self]);

@@ -113,6 +113,8 @@ pub(crate) struct Lowering<'a> {
     is_lazy: bool,
     /// Whether the session would rather not run the statement a second time.
     is_cautious: bool,
+    /// Whether a call rules out a second attempt, so that even an overflow must be avoided now.
+    runs_once: bool,
     /// Whether the reader acts on each row before it asks for the next, and all calls must keep step with it.
     pub streams_rows: bool,
     /// Whether a routine of the statement is known to have side effects. All are volatile by default.
@@ -203,6 +205,7 @@ impl<'a> Lowering<'a> {
             recursion_depth: 0,
             is_lazy: statement.environment.evaluation.get().is_lazy,
             is_cautious: statement.environment.evaluation.get().is_cautious,
+            runs_once: false,
             streams_rows: false,
             has_acting_routine: false,
             is_speculative: false,

@@ -1,5 +1,6 @@
 //! PostgreSQL locks the rows of a subquery as its reader fetches them. A locking part runs to its end here, so it gets
-//! the conditions and the limit of its only reader. The reader keeps both.
+//! the conditions and the limit of its only reader. The reader keeps both. Only comparisons move, since the part also
+//! runs for rows and branches that the reader excludes, and before its calls change any setting.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +9,8 @@ use datafusion::common::ScalarValue;
 
 use super::Binder;
 use super::locking::{has_outer_join, window_of};
-use crate::registry::Volatility;
+use crate::casts::is_stable;
+use crate::registry::Implementation;
 use crate::rewrite::rewrite_expr;
 use crate::statement::{BoundLock, BoundOperation, StatementPart};
 use crate::tree::{Choice, Expr, Node, Query, RowWait, Source, Sublink};
@@ -55,6 +57,7 @@ impl Binder<'_> {
     /// The number of rows up to the end of a limit. The sum cannot overflow, and NULL gives more than any table has.
     fn row_count(&mut self, offset: Option<Expr>, limit: Expr) -> Result<Expr> {
         let Some(offset) = offset else { return Ok(limit) };
+        let offset = Expr::new(Node::Choice(Choice::Greatest, vec![offset, bigint(0)]), Type::Int8);
         self.operator("+", [offset, limit].map(|count| least(count, bigint(i64::MAX / 2))).into())
     }
 }
@@ -78,20 +81,21 @@ impl DemandSearch<'_> {
     }
 
     fn note_reader(&mut self, reader: &Query, limit: Option<Expr>) {
-        if reader.from.as_ref().is_some_and(has_outer_join) {
-            return;
-        }
-        let terms: Vec<&Expr> = reader.condition.iter().flat_map(Expr::terms).collect();
-        let ends_early = streams_one_relation(reader)
-            && terms.iter().all(|term| reads_only(term, Some(0)))
-            && reader.offset.iter().chain(&limit).all(|count| reads_only(count, None));
-        let window = limit.filter(|_| ends_early).map(|limit| (reader.offset.clone(), limit));
+        let Some(from) = &reader.from else { return };
+        let is_fixed = |count: &Expr| is_comparison(count, None);
+        let limit =
+            limit.filter(|limit| streams_one_relation(reader) && reader.offset.iter().chain([limit]).all(is_fixed));
+        let join_conditions = if has_outer_join(from) { Vec::new() } else { from.conditions() };
         for (index, relation) in reader.relations.iter().enumerate() {
-            if relation.source.queries().len() == 1
-                || matches!(relation.source, Source::View { .. } | Source::Part { .. })
+            if matches!(relation.source, Source::Query(_) | Source::View { .. } | Source::Part { .. })
+                && !from.is_nullable(index)
             {
-                let terms = terms.iter().copied().filter(|term| reads_only(term, Some(index))).cloned().collect();
-                self.pass_down(&relation.source, RowDemand { terms, window: window.clone() });
+                let demand =
+                    RowDemand { terms: Vec::new(), window: limit.clone().map(|limit| (reader.offset.clone(), limit)) };
+                self.pass_down(
+                    &relation.source,
+                    demand.and(reader.condition.iter().chain(join_conditions.clone()), index),
+                );
             }
         }
     }
@@ -107,9 +111,9 @@ impl DemandSearch<'_> {
             Source::Part { index, query: None } => return self.note_lock(*index, demand),
             _ => return,
         };
-        if streams_one_relation(inner) && [&inner.condition, &inner.offset, &inner.limit].iter().all(|of| of.is_none())
-        {
-            deeper(|| self.pass_down(&inner.relations[0].source, demand.below(inner, takes_terms)));
+        if streams_one_relation(inner) && inner.offset.is_none() && inner.limit.is_none() {
+            let demand = demand.below(inner, takes_terms).and(inner.condition.iter(), 0);
+            deeper(|| self.pass_down(&inner.relations[0].source, demand));
         }
     }
 
@@ -118,14 +122,27 @@ impl DemandSearch<'_> {
         let query = &lock.rows.query;
         let counts_rows = lock.window.is_some() || query.offset.is_some() || query.limit.is_some();
         let demand = demand.below(query, !counts_rows && query.windows.is_empty() && query.sets.is_empty());
-        // The reader of an EXISTS is met twice, and only once with its limit.
-        if !query.with_ties && (demand.window.is_some() || !self.found.contains_key(&index)) {
+        // Each query between the outermost reader and the lock has a demand too, which may say less.
+        let rank = |demand: &RowDemand| (demand.terms.len(), demand.window.is_some());
+        if !query.with_ties && self.found.get(&index).is_none_or(|known| rank(known) < rank(&demand)) {
             self.found.insert(index, demand);
         }
     }
 }
 
 impl RowDemand {
+    /// Adds the terms of conditions that can move into a relation.
+    fn and<'a>(mut self, conditions: impl Iterator<Item = &'a Expr>, relation: usize) -> Self {
+        for term in conditions.flat_map(Expr::terms) {
+            if is_comparison(term, Some(relation)) {
+                self.terms.push(term.clone());
+            } else {
+                self.window = None;
+            }
+        }
+        self
+    }
+
     /// The same in terms of the relations that a query reads.
     fn below(self, query: &Query, takes_terms: bool) -> Self {
         let terms: Vec<Expr> =
@@ -134,28 +151,36 @@ impl RowDemand {
     }
 }
 
-/// A term with the values of a query's select list in place of its columns; `None` if they must be computed only once.
+/// A term over the relations of a query; `None` if it reads a computed column.
 fn inlined(term: &Expr, query: &Query) -> Option<Expr> {
     let (mut term, mut is_whole) = (term.clone(), true);
     rewrite_expr(&mut term, 0, &mut |part, _| {
         let Node::Column(column) = part.node else { return };
         match query.targets[..query.names.len()].get(column.position) {
-            Some(value) if value.of == part.of && is_repeatable(value) => *part = value.clone(),
+            Some(value) if value.of == part.of && matches!(value.node, Node::Column(own) if own.up == 0) => {
+                *part = value.clone()
+            }
             _ => is_whole = false,
         }
     });
     is_whole.then_some(term)
 }
 
-fn is_repeatable(value: &Expr) -> bool {
-    let is_foreign = |part: &Expr| matches!(part.node, Node::Subquery(..)) || part.level().is_some_and(|up| up > 0);
-    value.volatility() < Volatility::Volatile && !value.own_parts().any(is_foreign)
-}
-
-/// Whether a value can be computed again from the columns of one relation, or of none.
-fn reads_only(value: &Expr, relation: Option<usize>) -> bool {
-    let is_foreign = |part: &Expr| matches!(part.node, Node::Column(column) if Some(column.relation) != relation);
-    is_repeatable(value) && !value.own_parts().any(is_foreign)
+/// Whether a value only compares constants and the columns of one relation, and so cannot fail or change.
+fn is_comparison(value: &Expr, relation: Option<usize>) -> bool {
+    value.own_parts().all(|part| match &part.node {
+        Node::Column(column) => column.up == 0 && Some(column.relation) == relation,
+        Node::Call(call) | Node::Quantified { call, .. } => {
+            matches!(call.function.implementation, Implementation::Compare(_))
+        }
+        Node::Cast(from, _) => {
+            let widens = from.of.is_integer() && part.of == Type::Int8 || from.of.is_string() && part.of == Type::Text;
+            widens || from.is_constant() && !is_stable(&from.of, &part.of)
+        }
+        Node::Constant(_) | Node::Literal(_) | Node::Parameter(_) | Node::Array(_) | Node::In(_) => true,
+        Node::And(_) | Node::Or(_) | Node::Not(_) | Node::Test(..) | Node::IsDistinct(_) | Node::Between { .. } => true,
+        _ => false,
+    })
 }
 
 /// Whether each row of a query stems from the next fitting row of its only relation.

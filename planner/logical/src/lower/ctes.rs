@@ -21,7 +21,6 @@ use super::value::Typed;
 use super::{Lowering, Result, Rows, lost};
 use crate::functions::typed::same_fields;
 use crate::rules::decorrelate::has_subquery;
-use crate::rules::partial_functions::has_partial_row_function;
 use crate::rules::sorted_inputs::ALL_ROWS;
 
 pub(super) enum CteRows {
@@ -67,7 +66,7 @@ impl Lowering<'_> {
     /// Returns the reader of a CTE that is computed once.
     fn materialize(&mut self, name: &str, plan: LogicalPlan, ctes: &mut Vec<Materialized>) -> Result<LogicalPlan> {
         // A subplan can read another subplan, but no buffer of the plan around it.
-        let is_lazy = self.is_lazy || self.is_last_attempt() && has_partial_row_function(&plan);
+        let is_lazy = self.is_lazy || self.is_last_attempt() && self.may_fail_early(&plan);
         if (is_lazy || self.has_interleaved_state()) && self.stands_alone(&plan)? {
             return self.buffered(plan, Self::subplan_table);
         }

@@ -2,7 +2,7 @@
 //! PostgreSQL does. Their subqueries are in `subplans`, and the columns of their views in `pull_up`.
 //!
 //! A statement with side effects may be unable to run twice, and gets a cautious plan at once. That plan is lazy
-//! only around partial functions. One that is known to run only once is lazy throughout.
+//! only around partial functions. One that is known to run only once also is around values that may overflow.
 
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -17,7 +17,8 @@ use super::{Lowering, Result, Rows, filtered, one_row};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::partial_functions::{
-    has_partial_condition, has_partial_row_function, is_fallible, is_partial, is_partial_node,
+    has_fallible_row_function, has_partial_condition, has_partial_row_function, is_fallible, is_partial,
+    is_partial_node,
 };
 
 impl Lowering<'_> {
@@ -52,6 +53,11 @@ impl Lowering<'_> {
     /// Whether there may be no later plan to make up for an error that this one raises on an excluded row.
     pub(super) fn is_last_attempt(&self) -> bool {
         self.is_lazy || self.is_cautious || self.has_effects
+    }
+
+    /// Whether the last attempt must not run a plan before its rows are needed.
+    pub(super) fn may_fail_early(&self, plan: &LogicalPlan) -> bool {
+        has_partial_row_function(plan) || self.runs_once && has_fallible_row_function(plan)
     }
 
     /// Whether the partial terms of a join's condition wait for the joined rows.
@@ -96,8 +102,7 @@ impl Lowering<'_> {
 
     /// Keeps the joins of a later branch of a union from running before a limit has asked for their rows.
     pub(super) fn lazy_branch(&mut self, plan: LogicalPlan) -> Result<LogicalPlan> {
-        let waits = (self.is_lazy
-            || self.is_last_attempt() && self.is_below_limit() && has_partial_row_function(&plan))
+        let waits = (self.is_lazy || self.is_last_attempt() && self.is_below_limit() && self.may_fail_early(&plan))
             && plan.exists(|node| Ok(matches!(node, LogicalPlan::Join(_))))?
             && self.stands_alone(&plan)?;
         if waits { self.buffered(plan, Self::subplan_table) } else { Ok(plan) }

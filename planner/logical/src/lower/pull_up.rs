@@ -10,7 +10,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::{Expr, LogicalPlan, SubqueryAlias};
 use meridian_fragment::TreeWalk;
 use meridian_planner_binder::deeper;
-use meridian_planner_binder::tree::{self, From, JoinKind, Node, Query, Source};
+use meridian_planner_binder::tree::{self, From, Node, Query, Source};
 
 use super::{Lowering, Result, Rows, Value};
 use crate::functions::closure::terms_of;
@@ -32,8 +32,11 @@ impl Lowering<'_> {
         let plan = if stacked_lists(&plan) > MERGED_LISTS_MAX { SecurityBarrier::above(plan) } else { plan };
         let fallible = movable_columns(&plan, is_fallible);
         self.may_overflow |= !fallible.is_empty();
-        let mut pulled =
-            if self.is_lazy || fallible.is_empty() { fallible } else { movable_columns(&plan, is_partial) };
+        let mut pulled = if self.is_lazy || self.runs_once || fallible.is_empty() {
+            fallible
+        } else {
+            movable_columns(&plan, is_partial)
+        };
         let partial_count = pulled.len();
         if !self.is_last_attempt() {
             keep_cheap_columns(&mut pulled, &plan, query, index);
@@ -55,7 +58,7 @@ impl Lowering<'_> {
         }
         let plan = super::projected(LogicalPlan::clone(&list.input), items)?;
         let mut rows = self.with_alias(plan, &relation.alias)?;
-        let marker = rows.columns.pop().filter(|_| query.from.as_ref().is_some_and(|from| is_nullable(from, index)));
+        let marker = rows.columns.pop().filter(|_| query.from.as_ref().is_some_and(|from| from.is_nullable(index)));
         let renamed: HashMap<_, _> = operands.into_iter().zip(rows.columns.split_off(list.expr.len())).collect();
         for position in pulled {
             let expr = list.expr[position].clone().unalias().transform_up(|part| {
@@ -138,16 +141,4 @@ fn reads_hypertable(source: &Source, counts_ctes: bool) -> bool {
     };
     let mut relations = queries.into_iter().flat_map(|query| &query.relations);
     deeper(|| relations.any(|relation| reads_hypertable(&relation.source, counts_ctes)))
-}
-
-/// Whether an outer join may fill the relation's columns with NULLs.
-fn is_nullable(mut from: &From, index: usize) -> bool {
-    while let From::Join(join) = from {
-        from = match (&join.kind, join.right.relations().contains(&index)) {
-            (JoinKind::Inner | JoinKind::Left, false) => &join.left,
-            (JoinKind::Inner | JoinKind::Right, true) => &join.right,
-            _ => return true,
-        };
-    }
-    false
 }

@@ -42,8 +42,7 @@ impl Lowering<'_> {
     pub(super) fn query_in(&mut self, frame: Frame, query: &Query, keeps_keys: bool) -> Result<(Rows, Vec<SortExpr>)> {
         if self.frames.is_empty() && query.volatility == Volatility::Effects {
             self.find_interleaved_calls(query);
-            // No second attempt can follow such a call.
-            self.is_lazy |= StateAccess::has_irreversible_call(query);
+            self.runs_once = StateAccess::has_irreversible_call(query);
         }
         if self.frames.is_empty() {
             self.has_effects |= query.volatility == Volatility::Effects || calls_routine(query);
@@ -206,7 +205,7 @@ impl Lowering<'_> {
         for (position, target) in query.targets.iter().enumerate() {
             if query.order.iter().all(|order| order.by != position) {
                 let value = self.value(target)?.expr;
-                if is_partial(&value) {
+                if is_partial(&value) || self.runs_once && is_fallible(&value) {
                     return Ok(true);
                 }
                 self.may_overflow |= is_fallible(&value);

@@ -32,7 +32,7 @@ use super::{Lowering, Result, Value, lost, projected};
 use crate::expansion::{check_size, too_complex};
 use crate::rules::decorrelate::{nests_deeper_than, outer_columns, subquery_of, subquery_plan_mut};
 use crate::rules::effects::is_volatile;
-use crate::rules::partial_functions::{has_partial, has_partial_row_function};
+use crate::rules::partial_functions::has_partial;
 use crate::rules::sorted_inputs::{is_sorted, keep_sort};
 use crate::subplan::{SubplanCall, SubplanCallOptions, SubplanContext, SubplanTable};
 
@@ -84,7 +84,7 @@ impl Lowering<'_> {
         if self.frame().is_in_limit {
             return Ok(!is_volatile(plan));
         }
-        Ok(has_partial_row_function(plan) && (self.frame().is_in_target || !outer_columns(plan)?.is_empty()))
+        Ok(self.may_fail_early(plan) && (self.frame().is_in_target || !outer_columns(plan)?.is_empty()))
     }
 
     /// The terms of an OR.

@@ -52,6 +52,11 @@ pub(crate) fn has_partial_row_function(plan: &LogicalPlan) -> bool {
     has_partial(plan) && !is_volatile(plan)
 }
 
+/// Like [`has_partial_row_function`], with the functions that fail only at the limits of their types.
+pub(crate) fn has_fallible_row_function(plan: &LogicalPlan) -> bool {
+    plan.exists(|node| Ok(node.expressions().iter().any(is_fallible))).unwrap_or(true) && !is_volatile(plan)
+}
+
 /// Like [`has_partial_row_function`], for the plan's filters alone.
 pub(crate) fn has_partial_condition(plan: &LogicalPlan) -> bool {
     let is_partial_filter = |node: &LogicalPlan| Ok(matches!(node, LogicalPlan::Filter(_)) && is_partial_node(node));

@@ -53,7 +53,7 @@ pub(super) struct Level {
     pub is_in_definer: bool,
     /// Rows that enclosing statements have read and are about to replace; `None` for any row of the table.
     pub pending: Vec<PendingRows>,
-    /// The tables of the writes whose expressions have called this code.
+    /// The tables of the writes whose expressions or triggers have called this code.
     pub targets: Vec<TableId>,
     /// The data node to whose chunks `distributed_exec` limits the statement.
     pub node: Option<NodeId>,
@@ -282,6 +282,7 @@ impl Session {
         self.share_transaction();
         let level = self.code.level.clone();
         self.code.level = Level { depth: level.depth + 1, may_commit, ..level.clone() };
+        self.code.level.targets.extend(self.code.running.writes.target);
         let pinned = self.transaction.as_mut().filter(|_| self.code.source.is_none()).and_then(|open| open.pin(None));
         let running = std::mem::take(&mut self.code.running);
         let watched = std::mem::take(&mut self.watched);

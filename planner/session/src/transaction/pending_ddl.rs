@@ -105,6 +105,7 @@ impl Session {
         unchanged_since: Option<Ts>,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        self.gateway.cluster.catalog.current().table(table).map_or(Ok(()), |table| self.check_not_written(table))?;
         self.keep_writers_out(table, cancel).await?;
         let (gateway, wait) = (Arc::clone(&self.gateway), self.lock_wait());
         let view = gateway.cluster.catalog.current();

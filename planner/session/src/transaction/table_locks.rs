@@ -127,6 +127,17 @@ impl Session {
         Box::pin(self.acquire(&tables, mode, self.lock_wait(), cancel)).await.map(drop)
     }
 
+    /// An enclosing statement would write rows that it has read or checked before the DDL.
+    pub(super) fn check_not_written(&self, table: &Table) -> Result<(), SqlError> {
+        if !self.code.is_changing(table.id) {
+            return Ok(());
+        }
+        let name = &table.name;
+        let message =
+            format!("cannot alter, truncate or drop \"{name}\" because an active statement of this session uses it");
+        Err(SqlError::new(OBJECT_IN_USE, message))
+    }
+
     /// Returns the tables that must be fenced.
     async fn lock_unchanged(
         &mut self,
@@ -135,15 +146,8 @@ impl Session {
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<Vec<TableId>, SqlError> {
-        // The statement would write rows that it has read before the DDL.
-        if let Some(used) =
-            tables.iter().find(|table| mode == LockMode::AccessExclusive && self.code.is_changing(table.id))
-        {
-            let message = format!(
-                "cannot alter, truncate or drop \"{}\" because an active statement of this session uses it",
-                used.name
-            );
-            return Err(SqlError::new(OBJECT_IN_USE, message));
+        if matches!(mode, LockMode::Share | LockMode::AccessExclusive) {
+            tables.iter().try_for_each(|table| self.check_not_written(table))?;
         }
         let (ids, mut unconfirmed) = (self.not_locked(tables.iter().map(|table| table.id), mode), Vec::new());
         // A free set of tables takes one entry in the catalog. Waiting for a whole set would hold up the very writers

@@ -123,7 +123,7 @@ SELECT * FROM (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE) x LIMIT 2;
 SELECT calls();
 SELECT * FROM (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE) x WHERE id > 3 LIMIT 2 OFFSET 1;
 SELECT calls();
-SELECT * FROM (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE SKIP LOCKED) x WHERE id % 2 = 0 LIMIT 2;
+SELECT * FROM (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE SKIP LOCKED) x WHERE id IN (4, 6, 8) LIMIT 2;
 SELECT calls();
 SELECT * FROM (SELECT id, tick(id) FROM k ORDER BY id LIMIT 5 FOR UPDATE) x LIMIT 9223372036854775807 OFFSET 2;
 SELECT calls();
@@ -134,6 +134,15 @@ WITH c AS (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE) SELECT * FROM c WH
 SELECT calls();
 SELECT EXISTS (SELECT tick(id) FROM k FOR UPDATE);
 SELECT calls();
+SELECT x.id FROM (SELECT id, tick(id) FROM k FOR UPDATE) x LEFT JOIN t USING (id) WHERE x.id = 5;
+SELECT calls();
+SELECT id FROM (SELECT * FROM (SELECT id, tick(id) FROM k ORDER BY id FOR UPDATE) x WHERE id > 2) y WHERE id <> 3 LIMIT 1;
+SELECT calls();
+-- Other conditions stay with the reader.
+SELECT count(*) FROM (SELECT * FROM k FOR UPDATE) x JOIN t ON x.g <> 0 WHERE 6 / x.g > 2;
+SELECT CASE WHEN id > 5 THEN (SELECT count(*) FROM (SELECT * FROM k FOR UPDATE) x WHERE 6 / g > 2) END FROM t;
+SET a.g = 0;
+SELECT set_config('a.g', '1', true), (SELECT sum(id) FROM (SELECT * FROM k FOR UPDATE) x WHERE g = current_setting('a.g')::int);
 CREATE VIEW locking AS SELECT id, nextval('n') AS a FROM k WHERE id < 3 FOR UPDATE;
 SELECT count(*) FROM locking x, locking y WHERE x.a = y.a;
 SELECT calls();
@@ -141,6 +150,7 @@ SELECT calls();
 -- A statement that cannot run twice avoids an overflow at once.
 SELECT setval('n', 0), v + 1 FROM k ORDER BY id LIMIT 1;
 SELECT set_config('a.b', 'c', true), w FROM (SELECT id, v + 1 AS w FROM k) x JOIN t USING (id) ORDER BY 2;
+SELECT setval('n', 0), (SELECT v + 1 FROM k WHERE k.id = t.id) FROM t ORDER BY 2;
 
 -- A function leaves the definition of its statement's table alone.
 CREATE FUNCTION emptied() RETURNS int LANGUAGE plpgsql AS $$BEGIN TRUNCATE t; RETURN 1; END$$;
