@@ -75,7 +75,13 @@ impl Runner {
             return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, "the archive is not enabled".to_owned(), hint));
         }
         self.wait_for_first_backup().await?;
-        Ok(self.write_step(StepReason::Request).await?.0.mark)
+        let mut written = self.write_step(StepReason::Request).await;
+        // The attempt may have found the last step lost, and ended the chain.
+        if written.is_err() && !has_first_backup(&self.cluster.catalog.current()) {
+            self.wait_for_first_backup().await?;
+            written = self.write_step(StepReason::Request).await;
+        }
+        Ok(written?.0.mark)
     }
 
     /// Steps restore nothing without the backup before them.
@@ -103,6 +109,13 @@ impl Runner {
             attempts += 1;
             let started = Instant::now();
             match self.try_step(&files, reason, &mut last_step).await {
+                // The backup that begins a chain needs the lock.
+                Err(error)
+                    if !matches!(reason, StepReason::Backup { .. })
+                        && first_number(&self.cluster.catalog.current()).is_none() =>
+                {
+                    return Err(error);
+                }
                 Err(error) if may_pass(&error) && (attempts < ATTEMPTS_MIN || Instant::now() < until) => {
                     debug!(%error, "the archive takes a new cut");
                     if reason != StepReason::Period && matches!(error, Refusal::Conflict(_)) {
@@ -269,6 +282,12 @@ pub(crate) fn first_number(view: &CatalogView) -> Option<u64> {
 /// Whether a backup was completed since the head's chain began.
 pub(crate) fn has_first_backup(view: &CatalogView) -> bool {
     first_number(view).is_some_and(|number| view.setting(ARCHIVE_START) != Some(&chain_start(number, view)))
+}
+
+/// The newest step, unless its chain still lacks the backup without which no step can be restored.
+#[must_use]
+pub fn restorable_head(view: &CatalogView) -> Option<StepName> {
+    head_of(view).filter(|_| has_first_backup(view))
 }
 
 pub(crate) fn is_backup_running(view: &CatalogView) -> bool {

@@ -80,6 +80,13 @@ impl StepTree {
         ancestor.map_or(Ok(None), |ancestor| self.chain_upto(ancestor.time))
     }
 
+    /// The end of the chain before the one to which `later` belongs.
+    pub fn chain_before(&self, later: StepName) -> Result<Option<StepChain>, Refusal> {
+        let first =
+            std::iter::successors(Some(later), |step| self.parent(step)).last().filter(|first| first.parent == 0);
+        first.map_or(Ok(None), |first| self.chain_upto(TimeUs(first.time.0 - 1)))
+    }
+
     fn parent(&self, step: &StepName) -> Option<StepName> {
         self.steps.get(&(step.number.checked_sub(1)?, step.parent)).copied()
     }

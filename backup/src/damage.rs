@@ -33,12 +33,15 @@ impl Source {
         self.store.probe(cluster, &contents).await?;
         let objects: Vec<&StoredObject> = objects_of(image).collect();
         for object in objects {
-            match self.store.download(cluster, object).verify().await {
-                Err(refusal) if [DATA_CORRUPTED, UNDEFINED_FILE, IO_ERROR].contains(&refusal.sqlstate()) => {
-                    return self.store.probe(cluster, &contents).await.map(|()| Some(refusal.to_string()));
-                }
-                verified => verified?,
+            let Err(refusal) = self.store.download(cluster, object).verify().await else { continue };
+            let is_flaw = match refusal.sqlstate() {
+                IO_ERROR => self.store.is_unreadable_for_good(cluster, object).await,
+                sqlstate => [DATA_CORRUPTED, UNDEFINED_FILE].contains(&sqlstate),
+            };
+            if !is_flaw {
+                return Err(refusal);
             }
+            return self.store.probe(cluster, &contents).await.map(|()| Some(refusal.to_string()));
         }
         Ok(None)
     }

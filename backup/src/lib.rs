@@ -40,6 +40,7 @@ mod standby_step;
 mod standby;
 mod verify;
 
+pub use archive::restorable_head;
 pub use choose::{Listed, Point};
 pub use load::{Restored, RewindProgress};
 pub use restore::ClusterRestore;

@@ -1,10 +1,12 @@
 //! Finds the interrupted restore that a new one continues, and discards those that nobody will continue (R51).
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use meridian_client::cluster::CatalogView;
 use meridian_proto::Refusal;
+use meridian_proto::catalog::CatalogObject;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::time_mark::TimeMark;
@@ -31,7 +33,8 @@ impl Runner {
         oid_count: u32,
     ) -> Result<Resumption, Refusal> {
         let (backup, finished) = (&source.backup, source.backup.descriptor.finished);
-        let key = format!("{} {} {finished} {} {oid_count} {target}", backup.cluster, backup.number(), mark.snapshot);
+        let (cluster, number, state) = (backup.cluster, backup.number(), loaded_state(source, mark));
+        let key = format!("{cluster} {number} {finished} {state} {oid_count} {target}");
         let mut views = self.cluster.catalog.subscribe();
         let has_ended = async { views.wait_for(|view| find(view, &key, false).is_none()).await.is_ok() };
         // The catalog rejects whichever of two running restores comes second.
@@ -90,6 +93,23 @@ impl Runner {
             Err(refusal) => Err(refusal),
         }
     }
+}
+
+/// Tells apart the states that a restore loads before it replays steps. A later step with the same tables and chunks
+/// needs the same ones, so a restore of a running cluster resumes too.
+fn loaded_state(source: &Source, mark: TimeMark) -> String {
+    if source.steps.is_empty() {
+        return mark.snapshot.to_string();
+    }
+    let mut hasher = DefaultHasher::new();
+    for object in &source.catalog {
+        match object {
+            CatalogObject::Table(table) => format!("{table:?}").hash(&mut hasher),
+            CatalogObject::Chunk(chunk) => chunk.id.hash(&mut hasher),
+            _ => {}
+        }
+    }
+    format!("steps-{:x}", hasher.finish())
 }
 
 fn find(view: &CatalogView, key: &str, is_interrupted: bool) -> Option<Resumption> {

@@ -127,8 +127,13 @@ impl RestoreSources<'_> {
         Ok(Source { url, store, backup, earlier: None, fork_notice, catalog, contents, steps, cut, gap_warning: None })
     }
 
+    /// `removal` is 0 if no name was lost within the chain. Names may also have gone between two chains.
     fn chain_before_removal(&self, later: StepName, removal: u64) -> Option<Result<StepChain, Refusal>> {
-        self.tree.as_ref()?.chain_to_ancestor(later, removal.checked_sub(1)?).transpose()
+        let tree = self.tree.as_ref()?;
+        removal
+            .checked_sub(1)
+            .map_or_else(|| tree.chain_before(later), |number| tree.chain_to_ancestor(later, number))
+            .transpose()
     }
 }
 

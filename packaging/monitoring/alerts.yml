@@ -128,6 +128,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Commits are not being archived; see meridian_information.archive."
+      - alert: MeridianArchiveLacksBackup
+        expr: max by (job) (meridian_archive_restorable) == 0 and max by (job) (meridian_archive_period_seconds) > 0
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "The archive's first backup has not ended, so no step can be restored."
       - alert: MeridianStandbyBehind
         expr: min by (job) (meridian_standby_lag_seconds) > 300
         for: 1m

@@ -249,6 +249,8 @@ tests:
         values: 5+0x20 0+0x10
       - series: 'meridian_archive_age_seconds{job="meridian",instance="n:5436"}'
         values: 60+0x10 120+60x20
+      - series: 'meridian_archive_restorable{job="meridian",instance="n:5436"}'
+        values: 0+0x30
       - series: 'meridian_standby_lag_seconds{job="meridian",instance="n:5436"}'
         values: 60+0x10 120+60x20
     alert_rule_test:
@@ -264,7 +266,13 @@ tests:
         exp_alerts:
           - exp_labels: { job: meridian, severity: warning }
             exp_annotations: { summary: "The standby is over five minutes behind; see meridian_information.archive." }
+      - eval_time: 19m
+        alertname: MeridianArchiveLacksBackup
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: critical }
+            exp_annotations: { summary: "The archive's first backup has not ended, so no step can be restored." }
       - { eval_time: 30m, alertname: MeridianArchiveBehind }
+      - { eval_time: 30m, alertname: MeridianArchiveLacksBackup }
   - interval: 1m
     input_series:
       - series: 'meridian_certificate_expiry_timestamp_seconds{job="meridian",instance="n:5436",certificate="node"}'

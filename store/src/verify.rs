@@ -4,8 +4,10 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::wire::StoredObject;
 use meridian_proto::{ClusterId, Refusal};
+use object_store::ObjectStoreExt;
 
 use crate::backups::{Backup, objects_of};
+use crate::objects::path_of;
 use crate::store::Store;
 
 /// Objects that are read at a time, each with a part of 8 MiB in memory.
@@ -49,6 +51,16 @@ impl Store {
             self.probe(backup.cluster, &backup.descriptor.contents.clone().unwrap_or_default()).await?;
         }
         Ok(Some(refusal.to_string()))
+    }
+
+    /// Whether an object that could not be read will stay so. S3's other failures, such as throttling, pass.
+    pub async fn is_unreadable_for_good(&self, cluster: ClusterId, object: &StoredObject) -> bool {
+        let path = path_of(cluster, object);
+        self.folder.is_some()
+            || matches!(
+                tokio::time::timeout(self.timeout, self.objects.get_range(&path, 0..1)).await,
+                Ok(Err(object_store::Error::PermissionDenied { .. }))
+            )
     }
 
     /// Reads the first byte of an object. A listing also shows objects that S3 has archived and no longer gives out.

@@ -35,7 +35,10 @@ impl Catalog {
         // on its disk and it no longer joins. A node that then joins under the same name has an empty folder, and must
         // not be taken for the one with the data.
         if existing.incarnation != Incarnation(0) {
-            let message = format!("{} node \"{}\" already exists", existing.role.name(), existing.name);
+            let mut message = format!("{} node \"{}\" already exists", existing.role.name(), existing.name);
+            if existing.role == NodeRole::Access {
+                message += &format!("; if it has lost its directory, run `meridian node remove {}` first", existing.id);
+            }
             return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
         }
         let node =

@@ -159,6 +159,9 @@ impl Session {
             self.settings().set(name, isolation.name(), !session)?;
         }
         if let Some(read_only) = modes.read_only {
+            if !session && !read_only && self.settings().is_standby() {
+                return Err(SqlError::unsupported("cannot set transaction read-write mode during recovery"));
+            }
             if began && !session && !read_only && self.is_read_only() {
                 return Err(SqlError::new(
                     ACTIVE_SQL_TRANSACTION,

@@ -3,7 +3,7 @@
 use meridian_client::cluster::CatalogView;
 use meridian_planner::archive_period;
 use meridian_proto::TimeUs;
-use meridian_proto::archive::{ARCHIVE_HEAD, StepName, last_replayed};
+use meridian_proto::archive::last_replayed;
 use meridian_proto::catalog::NodeState;
 use meridian_proto::durations::{BOUNDS_US, Durations};
 use meridian_proto::transfer::LAST_BACKUP;
@@ -213,9 +213,11 @@ impl Families {
             "Time between two steps of the archive; 0 without one.",
             period_s,
         );
-        let head = catalog.setting(ARCHIVE_HEAD).and_then(StepName::parse);
-        let help = "Age of the state in the archive's last step; 0 before the first.";
+        let head = meridian_backup::restorable_head(catalog);
+        let help = "Age of the state in the archive's last step; 0 if none can be restored.";
         self.gauge("meridian_archive_age_seconds", help, head.map_or(0.0, |head| age_s(head.time)));
+        let help = "1 if the archive has the backup with which it begins, and so can be restored.";
+        self.gauge("meridian_archive_restorable", help, f64::from(u8::from(head.is_some())));
         let replayed = last_replayed(|name| catalog.setting(name)).filter(|_| catalog.is_standby());
         let help = "Age of the state that a standby shows; 0 on any other cluster.";
         self.gauge("meridian_standby_lag_seconds", help, replayed.map_or(0.0, age_s));

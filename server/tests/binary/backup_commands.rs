@@ -409,6 +409,63 @@ async fn the_commands_of_the_manual_work() {
     nodes[0].connect().await.wait_for(resumed, &["1"]).await;
 }
 
+/// The commands in a row of the table of disasters.
+fn cure(disaster: &str) -> Vec<String> {
+    let page = crate::common::read_document("docs/operating/backup.md");
+    let row = page.lines().find(|line| line.starts_with(&format!("| {disaster}"))).unwrap();
+    row.split('`').skip(1).step_by(2).map(str::to_owned).collect()
+}
+
+#[tokio::test]
+#[ignore = "second suite: a long run"]
+async fn the_cures_for_lost_nodes_and_objects_work() {
+    let (desk, tier) = (Desk::new(), tempfile::tempdir().unwrap());
+    let flags = ["--config", &desk.config, "--set", &format!("tier.url=file://{}", tier.path().display())];
+    let mut cluster = Cluster::start_with(3, 2, &flags);
+    cluster.wait_voters(3);
+    let (sql, address) = (cluster.connect().await, cluster.access[0].cluster_address());
+    sql.run(&TABLE.replace("'time');", "'time', replication_factor => 1);")).await;
+    sql.run("CALL backup_cluster()").await;
+    cluster.data[1].kill();
+    assert_eq!(sql.fail(SUM).await.0, "57P03");
+    for statement in cure("a data node is lost with the only replica") {
+        sql.run(&statement).await;
+    }
+    assert_eq!(sql.one(SUM).await, WHOLE);
+
+    sql.run("SELECT tier_chunk(chunk) FROM show_chunks('conditions') chunk").await;
+    sql.run("CALL backup_cluster()").await;
+    let (object, _) = snapshot(tier.path()).into_iter().max_by_key(|(_, bytes)| bytes.len()).unwrap();
+    std::fs::remove_file(object).unwrap();
+    for statement in cure("an object of the tier is lost") {
+        sql.run(&statement).await;
+    }
+    assert_eq!(sql.one(SUM).await, WHOLE);
+
+    cluster.access[2].kill();
+    std::fs::remove_dir_all(cluster.access[2].folder()).unwrap();
+    crate::common::assert_refused(&cluster.access[2].run_to_failure(), "meridian node remove");
+    let removal = cure("an access node has lost its directory").concat().replace("10.0.0.1:5435", &address);
+    let output = shell(&cluster.access[0], desk.folder.path(), &removal);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    cluster.access[2].restart();
+    assert_eq!(cluster.access[2].connect().await.one(SUM).await, WHOLE);
+
+    cluster.access.iter_mut().for_each(Node::kill);
+    let page = crate::common::read_document("docs/operating/recovery.md");
+    let recovery = blocks(&page)[0].2.lines().last().unwrap();
+    std::fs::remove_dir_all(cluster.access[0].folder()).unwrap();
+    cluster.access[0].spec_mut().join.clear();
+    cluster.access[0].run();
+    let recovery = recovery
+        .replace("10.0.0.1:5435", &address)
+        .replace("10.0.0.4:5435,10.0.0.5:5435", &cluster.data[0].cluster_address());
+    let output = shell(&cluster.access[0], desk.folder.path(), &format!("{recovery} --yes"));
+    assert_eq!(output.code, Some(0), "{output:?}");
+    cluster.access[0].wait_ready();
+    cluster.connect().await.wait_for(SUM, &[WHOLE]).await;
+}
+
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn the_commands_of_the_archives_page_work() {

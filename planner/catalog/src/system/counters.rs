@@ -54,6 +54,7 @@ fn archiver_row(catalog: &StatementCatalog) -> Named {
         ("archived_count", head.map_or(0, |head| head.number)),
         ("failed_count", failures.as_ref().map_or(0, |failures| failures.count)),
     ]);
+    let head = meridian_backup::restorable_head(&catalog.view);
     row.extend([
         ("last_archived_wal", head.map(|head| head.to_string()).into()),
         ("last_archived_time", head.map(|head| Value::Time(head.time.0)).into()),

@@ -11,8 +11,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::types::row_schema;
 use meridian_proto::SqlType::{self, Bool, Int2, Int8, Text, Timestamptz};
 use meridian_proto::archive::{
-    ARCHIVE_FAILURES, ARCHIVE_HEAD, ArchiveFailures, STANDBY_ERROR, STANDBY_SOURCE, StandbySource, StepName,
-    last_replayed,
+    ARCHIVE_FAILURES, ArchiveFailures, STANDBY_ERROR, STANDBY_SOURCE, StandbySource, last_replayed,
 };
 use meridian_proto::catalog::{Chunk, Node, NodeState, Table};
 use meridian_proto::series::SeriesReason;
@@ -414,7 +413,7 @@ fn archive_columns() -> Columns {
 /// Errors name the store, so only superusers see them.
 fn archive_rows(catalog: &StatementCatalog) -> Vec<Row> {
     let setting = |name: &str| catalog.view.setting(name);
-    let archived = setting(ARCHIVE_HEAD).and_then(StepName::parse).map(|head| head.time);
+    let archived = meridian_backup::restorable_head(&catalog.view).map(|head| head.time);
     let failure = setting(ARCHIVE_FAILURES).and_then(ArchiveFailures::parse).filter(|last| Some(last.time) > archived);
     let error = |error: Option<String>| ScalarValue::Utf8(error.filter(|_| catalog.actor.is_superuser));
     vec![vec![

@@ -171,6 +171,8 @@ async fn a_standby_rejects_writes_pauses_and_is_promoted() {
     ] {
         assert_eq!(follower.fail(statement).await.0, "25006", "{statement}");
     }
+    assert_eq!(follower.fail("SET TRANSACTION READ WRITE").await.0, "0A000");
+    assert_eq!(metric(&source, "meridian_archive_restorable"), 1);
     for line in ["cpu v=2 2", "cpu w=2 2", "disk v=2 2"] {
         assert!(!post(&standby, "db=meridian", line).await.starts_with('2'), "{line}");
     }
@@ -238,6 +240,51 @@ async fn a_dropped_table_comes_from_its_last_step_and_no_step_is_skipped() {
     let name = sql.one("SELECT name FROM meridian_information.backups WHERE is_own").await;
     sql.run(&format!("CALL drop_backup('{name}')")).await;
     sql.wait_for(&own, &["1"]).await;
+}
+
+#[tokio::test]
+async fn a_new_chain_follows_a_lost_step_and_dropped_tables_come_from_the_old_one() {
+    let folder = Folder::new();
+    let mut source = Node::start_with(&folder.flags());
+    let sql = source.connect().await;
+    start_archive(&sql, POLICY).await;
+    for statement in ["CREATE TABLE t AS SELECT 1 AS a", "INSERT INTO t VALUES (2)", "DROP TABLE t", "SELECT 1"] {
+        sql.run(statement).await;
+        switch(&sql).await;
+    }
+    let number = sql.one("SELECT archived_count FROM pg_stat_archiver").await;
+    source.kill();
+    for file in [files_of(&folder, "archive", &number), files_of(&folder, "steps", &number)].concat() {
+        std::fs::remove_file(file).unwrap();
+    }
+    source.restart();
+    let sql = source.connect().await;
+    switch(&sql).await;
+    assert_eq!(sql.one(BACKUPS).await, "2");
+    sql.run("CALL restore_table('t')").await;
+    assert_eq!(sql.rows("SELECT * FROM t ORDER BY 1").await, ["1", "2"]);
+}
+
+#[tokio::test]
+async fn steps_without_their_backup_do_not_count_as_archived() {
+    let folder = Folder::new();
+    let source = Node::start_with(&folder.flags());
+    let sql = source.connect().await;
+    sql.run("CREATE TABLE t AS SELECT 1 AS a").await;
+    sql.run("CALL backup_cluster()").await;
+    let objects = folder
+        .files()
+        .iter()
+        .find_map(|file| file.ancestors().find(|of| of.ends_with("objects")).map(Path::to_owned))
+        .unwrap();
+    std::fs::remove_dir_all(&objects).unwrap();
+    std::fs::write(&objects, "").unwrap();
+    sql.run("INSERT INTO t VALUES (2)").await;
+    sql.run("SELECT add_backup_policy('1 day', archive_every => '100 ms')").await;
+    sql.wait_for("SELECT archived_count > 0 AND failed_count > 0 FROM pg_stat_archiver", &["t"]).await;
+    let state = "SELECT last_archived IS NULL, archive_error IS NOT NULL FROM meridian_information.archive";
+    assert_eq!(sql.one(state).await, "t|t");
+    assert_eq!(metric(&source, "meridian_archive_restorable"), 0);
 }
 
 #[tokio::test]

@@ -157,6 +157,27 @@ async fn the_requests_of_a_backup_do_not_grow_with_the_backups_kept() {
 
 #[tokio::test]
 #[ignore = "second suite: needs an S3 server"]
+async fn a_throttled_object_is_not_skipped_and_a_later_step_resumes_the_restore() {
+    let server = S3Server::start().await;
+    let node = start_node(&server, &["--set", "backup.timeout=2s"]);
+    let sql = node.connect().await;
+    fill(&sql).await;
+    super::archive::start_archive(&sql, "SELECT add_backup_policy('1 day', archive_every => '1 day')").await;
+    sql.run("DELETE FROM t WHERE time = 2").await;
+    sql.run("SELECT pg_switch_wal()").await;
+    let throttled = take_segments(&server, "PUT").into_iter().next().unwrap();
+    server.proxy.inject(move |request| (request.target == throttled).then_some(HttpFault::Error(503, "SlowDown")));
+    assert_eq!(sql.fail("CALL restore_table('t', 'copy', skip_damaged => true)").await.0, "58030");
+    server.proxy.heal();
+    sql.run("DELETE FROM t WHERE time = 3").await;
+    sql.run("SELECT pg_switch_wal()").await;
+    sql.run("CALL restore_table('t', 'copy')").await;
+    assert_eq!(sql.one("SELECT count(*), sum(time) FROM copy").await, sql.one(ROWS).await);
+    assert!(sql.rows(PROGRESS).await.is_empty(), "the interrupted restore was left behind");
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs an S3 server"]
 async fn archived_objects_are_skipped_and_not_shared_but_an_outage_skips_nothing() {
     let server = S3Server::start().await;
     let node = start_node(&server, &[]);
