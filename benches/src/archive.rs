@@ -13,7 +13,8 @@ use crate::process::{self, Node};
 use crate::report::Figure;
 
 /// Steps over which the idle cost is averaged. The kernel counts processor time in steps of 10 ms.
-const IDLE_STEPS: u32 = 20;
+const IDLE_STEPS: u32 = 25;
+const IDLE_PERIOD: Duration = Duration::from_millis(200);
 /// Chunks that one statement creates, well below its limit.
 const CHUNKS_AT_ONCE: u64 = 200;
 const POLL_PAUSE: Duration = Duration::from_millis(20);
@@ -139,7 +140,7 @@ impl Server {
         Ok(started.elapsed().as_secs_f64())
     }
 
-    /// These steps are also written, which an idle cluster does only once a minute.
+    /// The processor time that the archive adds to an idle cluster, for each of its periods.
     async fn idle_step_ms(&self, chunks: u64) -> Result<f64, Error> {
         self.client.batch_execute("CREATE TABLE t (time int NOT NULL)").await?;
         self.client.batch_execute("SELECT create_hypertable('t', 'time', chunk_time_interval => 1)").await?;
@@ -149,10 +150,21 @@ impl Server {
         }
         self.start_archive(Duration::from_secs(86_400)).await?;
         self.node.wait_until_idle().await?;
-        let before = self.node.cpu_seconds()?;
-        for _ in 0..IDLE_STEPS {
-            self.client.batch_execute("SELECT pg_switch_wal()").await?;
+        let without_steps = self.idle_cpu_seconds().await?;
+        let period = format!(r#"config || '{{"archive_every": "{} ms"}}'"#, IDLE_PERIOD.as_millis());
+        let change = format!(
+            "SELECT alter_job(job_id, config => {period}) FROM timescaledb_information.jobs WHERE config ? 'archive_every'"
+        );
+        if self.client.query(&change, &[]).await?.len() != 1 {
+            return Err("the backup policy was not found".into());
         }
-        Ok((self.node.cpu_seconds()? - before) * 1e3 / f64::from(IDLE_STEPS))
+        sleep(IDLE_PERIOD * 5).await;
+        Ok((self.idle_cpu_seconds().await? - without_steps) * 1e3 / f64::from(IDLE_STEPS))
+    }
+
+    async fn idle_cpu_seconds(&self) -> Result<f64, Error> {
+        let before = self.node.cpu_seconds()?;
+        sleep(IDLE_PERIOD * IDLE_STEPS).await;
+        Ok(self.node.cpu_seconds()? - before)
     }
 }

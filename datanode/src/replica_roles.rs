@@ -184,6 +184,12 @@ impl ReplicaRoles {
         self.place(view, chunk).filter(|_| self.leads(chunk)).ok_or_else(elsewhere)
     }
 
+    /// The shard of a chunk, if the view has this node as its primary in that epoch.
+    pub fn shard_of_primary(&self, view: &CatalogView, reference: ChunkRef) -> Option<&ShardHandle<Shard>> {
+        let chunk = view.chunk(reference.chunk).filter(|chunk| chunk.epoch == reference.epoch && self.leads(chunk))?;
+        self.shards.get(usize::from(view.shard_on(chunk, self.node)?.0))
+    }
+
     /// Whether this node may take office for the chunk.
     pub fn leads(&self, chunk: &Chunk) -> bool {
         chunk.primary == self.node && !chunk.suspects.contains(&self.node)

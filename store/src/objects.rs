@@ -29,7 +29,8 @@ pub struct Upload {
     store: Store,
     path: Path,
     object: StoredObject,
-    digest: Context,
+    /// `None` if the writer has a checksum of its own.
+    digest: Option<Context>,
     waiting: Vec<Bytes>,
     waiting_bytes: usize,
     parts: Option<Box<dyn MultipartUpload>>,
@@ -52,7 +53,7 @@ impl Store {
     }
 
     pub(crate) fn upload_to(&self, path: Path, object: StoredObject) -> Upload {
-        let (store, digest) = (self.clone(), Context::new(&SHA256));
+        let (store, digest) = (self.clone(), Some(Context::new(&SHA256)));
         let object = StoredObject { key_id: self.key_id(), ..object };
         Upload { store, path, object, digest, waiting: Vec::new(), waiting_bytes: 0, parts: None }
     }
@@ -82,6 +83,11 @@ impl Store {
 }
 
 impl Upload {
+    pub(crate) fn without_digest(mut self) -> Self {
+        self.digest = None;
+        self
+    }
+
     pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), Refusal> {
         let part_bytes = if self.store.shared_disk.is_some() { FILE_PART_BYTES } else { PART_BYTES };
         while !bytes.is_empty() {
@@ -103,10 +109,11 @@ impl Upload {
         } else {
             let (plain, payload) = self.take_waiting().await?;
             let written = self.store.request("write", &self.path, self.store.objects.put(&self.path, payload));
-            try_join(written, hash(&mut self.digest, plain)).await?;
+            try_join(written, hash(self.digest.as_mut(), plain)).await?;
         }
         self.parts = None;
-        Ok(StoredObject { sha256: self.digest.clone().finish().as_ref().to_vec(), ..self.object.clone() })
+        let sha256 = self.digest.take().map(|digest| digest.finish().as_ref().to_vec()).unwrap_or_default();
+        Ok(StoredObject { sha256, ..self.object.clone() })
     }
 
     async fn send_part(&mut self) -> Result<(), Refusal> {
@@ -120,7 +127,7 @@ impl Upload {
             }),
         };
         let written = store.request("write", path, parts.put_part(payload));
-        try_join(written, hash(&mut self.digest, plain)).await.map(drop)
+        try_join(written, hash(self.digest.as_mut(), plain)).await.map(drop)
     }
 
     async fn complete_parts(&mut self) -> Result<(), Refusal> {
@@ -169,7 +176,7 @@ impl Download {
             return Ok(None);
         }
         let part = self.unchecked(self.position..end).await?;
-        hash(&mut self.digest, vec![part.clone()]).await?;
+        hash(Some(&mut self.digest), vec![part.clone()]).await?;
         self.position = end;
         if end == self.object.bytes && self.digest.clone().finish().as_ref() != self.object.sha256 {
             return Err(self.store.damage(&self.path, "its SHA-256 is not the one that was written"));
@@ -213,7 +220,8 @@ impl Download {
     }
 }
 
-async fn hash(digest: &mut Context, parts: Vec<Bytes>) -> Result<(), Refusal> {
+async fn hash(digest: Option<&mut Context>, parts: Vec<Bytes>) -> Result<(), Refusal> {
+    let Some(digest) = digest else { return Ok(()) };
     let mut next = digest.clone();
     let hashed = compute(move || {
         parts.iter().for_each(|part| next.update(part));
@@ -224,7 +232,7 @@ async fn hash(digest: &mut Context, parts: Vec<Bytes>) -> Result<(), Refusal> {
 }
 
 /// A part takes milliseconds, for which the runtime's thread would delay statements and heartbeats.
-async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+pub(crate) async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
     tokio::task::spawn_blocking(work).await.map_err(|_| Refusal::Unavailable("the node is stopping".to_owned()))
 }
 

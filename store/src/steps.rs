@@ -14,7 +14,7 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use prost::Message;
 
-use crate::objects::{random_name, stored_bytes};
+use crate::objects::{compute, random_name, stored_bytes};
 use crate::store::{Store, failure};
 use crate::verify::Depth;
 
@@ -45,28 +45,38 @@ impl ArchiveFiles {
         self.store.key_id()
     }
 
-    /// Writes an object of the step with this number.
+    /// Writes an object of the step with this number. It ends with a CRC, since every row of the cluster passes here
+    /// and SHA-256 would cost as much as all other work of a step.
     pub async fn write(&self, number: u64, message: &impl Message) -> Result<StoredObject, Refusal> {
         let object = StoredObject { number, name: random_name()?, ..StoredObject::default() };
-        let mut upload = self.store.upload_to(self.object_path(&object), object);
-        upload.write(message.encode_to_vec().into()).await?;
+        let mut upload = self.store.upload_to(self.object_path(&object), object).without_digest();
+        let bytes = Bytes::from(message.encode_to_vec());
+        let checksum = crc32c::crc32c(&bytes).to_le_bytes();
+        upload.write(bytes).await?;
+        upload.write(Bytes::copy_from_slice(&checksum)).await?;
         upload.finish().await
     }
 
     pub async fn read<M: Message + Default>(&self, object: &StoredObject) -> Result<M, Refusal> {
+        let bytes = self.checked_bytes(object).await?;
+        M::decode(bytes).map_err(|error| self.store.damage(&self.object_path(object), &error.to_string()))
+    }
+
+    async fn checked_bytes(&self, object: &StoredObject) -> Result<Bytes, Refusal> {
         let path = self.object_path(object);
-        let (mut download, mut bytes) = (self.store.download_from(path.clone(), object), Vec::new());
-        while let Some(part) = download.next().await? {
-            bytes.extend_from_slice(&part);
-        }
-        M::decode(Bytes::from(bytes)).map_err(|error| self.store.damage(&path, &error.to_string()))
+        let bytes = self.store.download_from(path.clone(), object).unchecked(0..object.bytes).await?;
+        let check = move || {
+            let (covered, checksum) = bytes.split_last_chunk()?;
+            (crc32c::crc32c(covered) == u32::from_le_bytes(*checksum)).then(|| bytes.slice(..covered.len()))
+        };
+        compute(check).await?.ok_or_else(|| self.store.damage(&path, "its checksum is wrong"))
     }
 
     pub async fn check(&self, object: &StoredObject, depth: Depth) -> Result<(), Refusal> {
-        let path = self.object_path(object);
         if depth == Depth::Full {
-            return self.store.download_from(path, object).verify().await;
+            return self.checked_bytes(object).await.map(drop);
         }
+        let path = self.object_path(object);
         match self.store.request("read", &path, self.store.objects.head(&path)).await?.size {
             size if size == stored_bytes(object) => Ok(()),
             size => Err(self.store.damage(&path, &format!("it has {size} bytes, not {}", stored_bytes(object)))),

@@ -1,5 +1,5 @@
 //! The threads that hash and move the bytes of images. They give way to statements, which would otherwise wait for a
-//! core behind them.
+//! core behind them. The archive's threads do not: its steps must keep up with any load.
 
 use std::sync::LazyLock;
 
@@ -18,13 +18,29 @@ static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread().thread_name("images").on_thread_start(give_way).enable_all().build()
 });
 
+static ARCHIVE_RUNTIME: LazyLock<std::io::Result<Runtime>> =
+    LazyLock::new(|| Builder::new_multi_thread().thread_name("archive").enable_all().build());
+
 struct AbortOnDrop(AbortHandle);
 
 /// Runs the work on those threads, until it ends or the result is dropped.
 pub(super) async fn run<T: Send + 'static>(
     work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
 ) -> Result<T, Refusal> {
-    let runtime = RUNTIME.as_ref().map_err(|error| Refusal::Unavailable(format!("no threads for images: {error}")))?;
+    run_on(&RUNTIME, work).await
+}
+
+pub(super) async fn run_for_archive<T: Send + 'static>(
+    work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
+) -> Result<T, Refusal> {
+    run_on(&ARCHIVE_RUNTIME, work).await
+}
+
+async fn run_on<T: Send + 'static>(
+    runtime: &std::io::Result<Runtime>,
+    work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
+) -> Result<T, Refusal> {
+    let runtime = runtime.as_ref().map_err(|error| Refusal::Unavailable(format!("no threads for images: {error}")))?;
     let task = runtime.spawn(work);
     let _abort = AbortOnDrop(task.abort_handle());
     task.await.map_err(|error| Refusal::Unavailable(error.to_string()))?

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use futures::future::{join, try_join_all};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use meridian_client::cluster::CatalogView;
 use meridian_engine::pace::breathe;
 use meridian_engine::{DeletedRows, DifferenceSpec, Shard};
 use meridian_proto::schema::TableSchema;
@@ -21,7 +22,7 @@ use crate::request::ChunkRef;
 use crate::service::Inner;
 
 /// Batches that a shard reads ahead of their compression.
-const BATCHES_AHEAD: usize = 4;
+const BATCHES_AHEAD: usize = 16;
 
 struct DifferenceCall {
     service: Arc<Inner>,
@@ -69,14 +70,11 @@ async fn chunks_by_shard(
 ) -> Result<BTreeMap<ShardId, ShardChunks>, Refusal> {
     let view = service.roles.view(CatalogVersion(request.catalog_version)).await?;
     let mut shards = BTreeMap::<ShardId, ShardChunks>::new();
-    for asked in request.chunks.chunks(READS_AT_ONCE) {
+    for asked in fence_idle_chunks(service, &view, request).await?.chunks(READS_AT_ONCE) {
         let mut openings = Vec::with_capacity(asked.len());
-        for wire::ChunkToArchive { chunk, epoch, is_new } in asked {
-            let (chunk, epoch) = (ChunkId(*chunk), Epoch(*epoch));
-            let local = service.roles.locate(&view, ChunkRef { chunk, epoch }).await?;
+        for &spec in asked {
+            let local = service.roles.locate(&view, ChunkRef { chunk: spec.chunk, epoch: spec.epoch }).await?;
             openings.push(service.roles.take(&local));
-            let spec =
-                DifferenceSpec { chunk, epoch, since: (!is_new).then_some(Ts(request.since)), upto: Ts(request.upto) };
             shards.entry(local.shard.shard()).or_insert((local.shard, Vec::new())).1.push((spec, local.chunk.table));
         }
         for opening in openings {
@@ -84,6 +82,39 @@ async fn chunks_by_shard(
         }
     }
     Ok(shards)
+}
+
+/// The fast path, in one call for each shard. Returns the chunks that have changed, are not open yet, or give an error.
+async fn fence_idle_chunks(
+    service: &Inner,
+    view: &CatalogView,
+    request: &wire::DifferencesRequest,
+) -> Result<Vec<DifferenceSpec>, Refusal> {
+    let (mut by_shard, mut others) = (BTreeMap::new(), Vec::new());
+    for wire::ChunkToArchive { chunk, epoch, is_new } in &request.chunks {
+        let (chunk, epoch, since) = (ChunkId(*chunk), Epoch(*epoch), (!is_new).then_some(Ts(request.since)));
+        let spec = DifferenceSpec { chunk, epoch, since, upto: Ts(request.upto) };
+        match service.roles.shard_of_primary(view, ChunkRef { chunk, epoch }) {
+            Some(shard) => by_shard.entry(shard.shard()).or_insert_with(|| (shard, Vec::new())).1.push(spec),
+            None => others.push(spec),
+        }
+    }
+    let calls: Vec<_> = by_shard
+        .into_values()
+        .map(|(shard, chunks)| shard.call(Lane::Write, move |shard: Shard| not_idle(shard, chunks)))
+        .collect();
+    others.extend(try_join_all(calls).await?.concat());
+    Ok(others)
+}
+
+/// Runs on the shard.
+async fn not_idle(shard: Shard, chunks: Vec<DifferenceSpec>) -> Result<Vec<DifferenceSpec>, Refusal> {
+    let mut others = Vec::new();
+    for some in chunks.chunks(READS_AT_ONCE) {
+        breathe().await;
+        others.extend(some.iter().filter(|spec| shard.fence_if_idle(**spec) != Ok(true)));
+    }
+    Ok(others)
 }
 
 impl DifferenceCall {
@@ -97,7 +128,8 @@ impl DifferenceCall {
         }
         let (sender, changes) = flume::bounded(BATCHES_AHEAD);
         let read = shard.call(Lane::Scan, move |shard: Shard| read_changes(shard, changed, sender));
-        let write = background::run(write_changes(RecordWriter::new(self.files.clone(), self.number), changes));
+        let write =
+            background::run_for_archive(write_changes(RecordWriter::new(self.files.clone(), self.number), changes));
         let (read, written) = join(read, write).await;
         written.and_then(|writer| read.map(|()| Some(writer)))
     }
@@ -117,14 +149,8 @@ type BegunRead = (DifferenceSpec, TableId, Vec<(TransactionId, ChunkId)>);
 
 /// Runs on the shard.
 async fn begin_reads(shard: Shard, chunks: Vec<(DifferenceSpec, TableId)>) -> Result<Vec<BegunRead>, Refusal> {
-    let (shard, mut changed) = (&shard, Vec::new());
-    for some in chunks.chunks(READS_AT_ONCE) {
-        breathe().await;
-        for (spec, table) in some {
-            changed.extend((!shard.fence_if_idle(*spec)?).then_some((*spec, *table)));
-        }
-    }
-    let begun = stream::iter(changed).map(|(spec, table)| async move {
+    let shard = &shard;
+    let begun = stream::iter(chunks).map(|(spec, table)| async move {
         Ok(shard.begin_difference(spec).await?.map(|intents| (spec, table, intents)))
     });
     begun.buffer_unordered(READS_AT_ONCE).try_filter_map(|begun| std::future::ready(Ok(begun))).try_collect().await
@@ -162,5 +188,5 @@ async fn write_changes(
             ChunkChange::Rows(rows) => writer.add_rows(chunk, rows).await?,
         }
     }
-    writer.encode_batches().await.map(|()| writer)
+    writer.end_shard().await.map(|()| writer)
 }

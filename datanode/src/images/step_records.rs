@@ -8,6 +8,7 @@ use meridian_proto::wire::{StepObject, StepRecord, StepRecords};
 use meridian_proto::{ChunkId, Refusal, wire};
 use meridian_store::ArchiveFiles;
 use prost::Message;
+use tokio::task::JoinSet;
 
 /// Size up to which batches are joined. A memtable may have one batch for each row.
 const RECORD_BYTES_MIN: usize = 1 << 20;
@@ -15,6 +16,8 @@ const RECORD_BYTES_MIN: usize = 1 << 20;
 const RECORD_BYTES_MAX: usize = 4 << 20;
 /// Size from which records are written as an object. Most objects then take one request.
 const OBJECT_BYTES: usize = 4 << 20;
+/// Objects that a shard writes at a time, while it reads the rows of the next. Each waits for a sync or a round trip.
+const UPLOADS_MAX: usize = 4;
 /// Finds repetitions but codes no entropy: a tenth more bytes than level 1, in at most a third of its time. The
 /// archive is read seldom, and kept for days only.
 const ZSTD_LEVEL: i32 = -1;
@@ -26,12 +29,21 @@ pub(super) struct RecordWriter {
     batches: Option<(ChunkId, Vec<RecordBatch>, usize)>,
     records: Vec<StepRecord>,
     record_bytes: usize,
+    uploads: JoinSet<Result<StepObject, Refusal>>,
     objects: Vec<StepObject>,
 }
 
 impl RecordWriter {
     pub fn new(files: ArchiveFiles, number: u64) -> Self {
-        Self { files, number, batches: None, records: Vec::new(), record_bytes: 0, objects: Vec::new() }
+        Self {
+            files,
+            number,
+            batches: None,
+            records: Vec::new(),
+            record_bytes: 0,
+            uploads: JoinSet::new(),
+            objects: Vec::new(),
+        }
     }
 
     pub async fn add_tombstone(&mut self, chunk: ChunkId, tombstone: &DeletedRows) -> Result<(), Refusal> {
@@ -58,7 +70,13 @@ impl RecordWriter {
         Ok(())
     }
 
-    pub async fn encode_batches(&mut self) -> Result<(), Refusal> {
+    /// Leaves only the records that do not fill an object.
+    pub async fn end_shard(&mut self) -> Result<(), Refusal> {
+        self.encode_batches().await?;
+        self.wait_for_uploads(0).await
+    }
+
+    async fn encode_batches(&mut self) -> Result<(), Refusal> {
         let Some((chunk, batches, bytes)) = self.batches.take() else { return Ok(()) };
         let rows = concat_batches(batches[0].schema_ref(), &batches).map_err(unencodable)?;
         let record_rows = rows.num_rows().div_ceil(bytes / RECORD_BYTES_MAX + 1).max(1);
@@ -71,7 +89,7 @@ impl RecordWriter {
         Ok(())
     }
 
-    /// Takes over the work of another shard, so that a quiet node writes one object.
+    /// Takes over the work of another shard, after [`Self::end_shard`], so that a quiet node writes one object.
     pub async fn merge(&mut self, mut other: Self) -> Result<(), Refusal> {
         self.objects.append(&mut other.objects);
         for record in other.records {
@@ -81,7 +99,8 @@ impl RecordWriter {
     }
 
     pub async fn finish(mut self) -> Result<Vec<StepObject>, Refusal> {
-        self.write_object().await.map(|()| self.objects)
+        self.write_object().await?;
+        self.wait_for_uploads(0).await.map(|()| self.objects)
     }
 
     async fn add_record(&mut self, record: StepRecord) -> Result<(), Refusal> {
@@ -95,7 +114,19 @@ impl RecordWriter {
             let records = StepRecords { records: std::mem::take(&mut self.records) };
             let mut chunks: Vec<u64> = records.records.iter().map(|record| record.chunk).collect();
             chunks.dedup();
-            self.objects.push(StepObject { object: Some(self.files.write(self.number, &records).await?), chunks });
+            self.wait_for_uploads(UPLOADS_MAX - 1).await?;
+            let (files, number) = (self.files.clone(), self.number);
+            self.uploads
+                .spawn(async move { Ok(StepObject { object: Some(files.write(number, &records).await?), chunks }) });
+        }
+        Ok(())
+    }
+
+    async fn wait_for_uploads(&mut self, running_max: usize) -> Result<(), Refusal> {
+        while self.uploads.len() > running_max
+            && let Some(ended) = self.uploads.join_next().await
+        {
+            self.objects.push(ended.map_err(|error| Refusal::Unavailable(error.to_string()))??);
         }
         Ok(())
     }
