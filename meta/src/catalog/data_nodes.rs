@@ -39,7 +39,12 @@ impl Catalog {
             NodeChange::Draining(true) => {
                 self.check_spare(&node)?;
                 if node.state != NodeState::Live {
-                    self.check_other_copies(&node)?;
+                    // A restore that has lost a chunk fails, and the drain then discards it (R51).
+                    let is_spared = |chunk: &&Chunk| {
+                        self.cluster_version() < ClusterVersion::SECOND
+                            || !self.is_being_restored(&self.tables[&chunk.table])
+                    };
+                    self.check_twins(&node, self.active_chunks_on(id).filter(is_spared))?;
                 }
                 node.standing.is_draining = true;
             }

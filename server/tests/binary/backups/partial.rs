@@ -121,3 +121,23 @@ async fn queries_and_the_scrub_find_damage_in_the_tier() {
     sql.wait_for(damage, &["0"]).await;
     assert_eq!(sql.one(tiering::SUMS).await, "4000|4000");
 }
+
+#[tokio::test]
+async fn an_interrupted_restore_does_not_keep_a_dead_node_from_being_drained() {
+    let folder = Folder::new();
+    let mut cluster = crate::common::Cluster::start_with(1, 2, &folder.flags());
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE t (time int NOT NULL, v float8)").await;
+    sql.run("SELECT create_hypertable('t', 'time', chunk_time_interval => 5000, replication_factor => 1)").await;
+    sql.run("INSERT INTO t SELECT n, random() FROM generate_series(0, 19999) n").await;
+    sql.run("CALL backup_cluster()").await;
+    sql.run("DROP TABLE t").await;
+    flip_bit(&folder.largest_file());
+    assert_eq!(sql.fail("CALL restore_table('t')").await.0, "XX001");
+    cluster.data[1].kill();
+    until("the node is dead", || cluster.access[0].log().contains("state=\"dead\"")).await;
+    let address = cluster.access[0].cluster_address();
+    let drained = crate::common::meridian(&["node", "drain", "dn2", "--cluster", &address]);
+    assert_eq!(drained.code, Some(0), "{drained:?}");
+    assert!(sql.rows(OPERATIONS).await.is_empty());
+}
