@@ -57,10 +57,12 @@ pub async fn run(bench: &ArchiveBench) -> Result<Vec<Figure>, Error> {
     Ok(figures)
 }
 
-/// Kills the source under load, just before its next step is due.
+/// Kills the source under load, just before its next step is due. The standby is paused until then, since it would
+/// take cores and disk from its source on this one machine.
 async fn fail_over(source: Server, standby: Server, bench: &ArchiveBench) -> Result<[Figure; 2], Error> {
     source.client.batch_execute("CREATE TABLE heartbeats (time timestamptz)").await?;
     source.client.batch_execute("SELECT pg_switch_wal()").await?;
+    standby.client.batch_execute("SELECT pg_wal_replay_pause()").await?;
     let steps = async || {
         Ok::<i64, Error>(source.client.query_one("SELECT archived_count FROM pg_stat_archiver", &[]).await?.try_get(0)?)
     };
@@ -93,7 +95,7 @@ async fn fail_over(source: Server, standby: Server, bench: &ArchiveBench) -> Res
             acknowledged.duration_since(kept).unwrap_or_default().as_secs_f64(),
             "s",
         ),
-        Figure::new("promotion", promotion_seconds, "s"),
+        Figure::new("promotion, with the replay of that load", promotion_seconds, "s"),
     ])
 }
 
