@@ -2,11 +2,52 @@
 
 use std::sync::Arc;
 
+use meridian_planner_syntax::name::Name;
+
 use crate::deeper;
-use crate::tree::{Aggregate, Expr, FrameBound, From, JoinKind, Node, Query, Source, Sublink};
+use crate::registry::Function;
+use crate::tree::{Aggregate, Call, ColumnRef, Expr, FrameBound, From, JoinKind, Node, Query, Source, Sublink};
 
 /// Gets each part after its operands, with the number of queries around it. A replacement is not visited again.
 type Rewriter<'a> = &'a mut dyn FnMut(&mut Expr, usize);
+
+impl Expr {
+    /// The expression as the query `levels` above would have it. It must read no query below that one.
+    #[must_use]
+    pub fn lifted(&self, levels: usize) -> Self {
+        let mut lifted = self.clone();
+        rewrite_expr(&mut lifted, 0, &mut |part, depth| match &mut part.node {
+            Node::Column(ColumnRef { up, .. }) | Node::Aggregate { up, .. } if *up >= depth + levels => *up -= levels,
+            _ => {}
+        });
+        lifted
+    }
+}
+
+impl Query {
+    /// Gives a function another name in all its calls, except for those within views.
+    pub fn rename_calls(&mut self, is_renamed: &dyn Fn(&Function) -> bool, to: &Name) {
+        let rename = |call: &mut Call| {
+            if is_renamed(&call.function) {
+                let function = Arc::make_mut(&mut call.function);
+                function.schema.clone_from(&to.schema);
+                function.name.clone_from(&to.name);
+            }
+        };
+        let windows = self.windows.iter_mut().map(|window| &mut window.function);
+        self.aggregates.iter_mut().chain(windows).for_each(|aggregate| rename(&mut aggregate.call));
+        let (mut values, inner) = children(self);
+        while let Some(value) = values.pop() {
+            match &mut value.node {
+                Node::Call(call) => rename(call),
+                Node::Subquery(_, query) => deeper(|| Arc::make_mut(query).rename_calls(is_renamed, to)),
+                _ => {}
+            }
+            values.extend(operands(&mut value.node));
+        }
+        inner.into_iter().for_each(|query| deeper(|| query.rename_calls(is_renamed, to)));
+    }
+}
 
 pub(crate) fn rewrite_expr(expr: &mut Expr, depth: usize, each: Rewriter<'_>) {
     deeper(|| {
@@ -20,6 +61,21 @@ pub(crate) fn rewrite_expr(expr: &mut Expr, depth: usize, each: Rewriter<'_>) {
 
 /// Views, parts and the bodies of functions read nothing around them, and are left out.
 pub(crate) fn rewrite_query(query: &mut Query, depth: usize, each: Rewriter<'_>) {
+    let mut volatility = query.volatility;
+    let (values, inner) = children(query);
+    for value in values {
+        rewrite_expr(value, depth, each);
+        volatility = volatility.max(value.volatility());
+    }
+    for inner in inner {
+        deeper(|| rewrite_query(inner, depth + 1, each));
+        volatility = volatility.max(inner.volatility);
+    }
+    query.volatility = volatility;
+}
+
+/// Like [`Query::expressions`] and [`Query::inner`].
+pub(crate) fn children(query: &mut Query) -> (Vec<&mut Expr>, Vec<&mut Query>) {
     let mut values: Vec<&mut Expr> = query.targets.iter_mut().chain(&mut query.sets).collect();
     let clauses = [&mut query.condition, &mut query.having, &mut query.qualify, &mut query.offset, &mut query.limit];
     values.extend(clauses.into_iter().flatten());
@@ -54,14 +110,7 @@ pub(crate) fn rewrite_query(query: &mut Query, depth: usize, each: Rewriter<'_>)
             | Source::Given => {}
         }
     }
-    for value in values {
-        rewrite_expr(value, depth, each);
-        query.volatility = query.volatility.max(value.volatility());
-    }
-    for inner in inner {
-        deeper(|| rewrite_query(inner, depth + 1, each));
-        query.volatility = query.volatility.max(inner.volatility);
-    }
+    (values, inner)
 }
 
 pub(crate) fn operands(node: &mut Node) -> Vec<&mut Expr> {

@@ -14,7 +14,7 @@ mod domains;
 mod expression_dependents;
 mod composites;
 mod named_relations;
-mod overloads;
+pub(crate) mod overloads;
 pub(crate) mod routine_dependents;
 mod objects;
 mod materialized;

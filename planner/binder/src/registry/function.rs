@@ -15,7 +15,7 @@ use crate::types::Type;
 /// An object of the catalog that the binder only passes on to the planner.
 pub type Handle = Arc<dyn Any + Send + Sync>;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Function {
     pub name: String,
     /// The schema of a user's routine.
@@ -38,7 +38,7 @@ pub struct Function {
 }
 
 /// How a user's aggregate goes from row to row.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct AggregateTransition {
     pub state: Pattern,
     pub initial: Option<String>,
@@ -124,6 +124,7 @@ pub enum Pattern {
     Derived,
 }
 
+#[derive(Clone)]
 pub enum Implementation {
     /// A function of the executor, by its name.
     Kernel(&'static str),

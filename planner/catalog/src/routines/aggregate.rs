@@ -54,7 +54,7 @@ impl StatementCatalog {
     }
 
     /// The OIDs of an aggregate's step and of its final function; `None` for a built-in one.
-    pub(crate) fn support_oids(&self, routine: &Routine) -> Vec<Option<u32>> {
+    pub fn support_oids(&self, routine: &Routine) -> Vec<Option<u32>> {
         let functions = routine.aggregate.as_deref().and_then(|options| self.support_functions(routine, options).ok());
         functions.iter().flatten().map(|(function, _)| callee_of(function).map(|callee| callee.oid)).collect()
     }

@@ -1,16 +1,20 @@
-//! Keeps the meaning of stored calls when their name gets a further routine. A call that would choose the new one is
-//! stored again, with the types of its arguments.
+//! Keeps the meaning of stored calls when a routine is renamed, or their name gets a further one. A call that would
+//! choose another routine is stored again, with the types of its arguments.
 
 use std::sync::Arc;
 
-use meridian_planner_base::error::SqlError;
+use meridian_planner_base::error::{Place, SqlError};
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::binder::Clause;
 use meridian_planner_binder::print::print_value;
-use meridian_planner_binder::tree::Query;
+use meridian_planner_binder::registry::{Function, Implementation};
+use meridian_planner_binder::tree::{Node, Query};
+use meridian_planner_catalog::routines::callee::Callee;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::Assignment;
+use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::calls::calls_in;
+use meridian_planner_syntax::routines::expressions::with_calls_renamed;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
@@ -19,34 +23,47 @@ use meridian_proto::object::{Object, ObjectKind, View};
 use super::DdlExecutor;
 use super::definitions::{height, within_view};
 
+#[derive(Clone, Copy)]
+pub(crate) struct RoutineRename<'a> {
+    pub oid: u32,
+    pub from: &'a Name,
+    pub to: &'a Name,
+}
+
+impl RoutineRename<'_> {
+    /// A text with the new name in each call of the old one. Only the binder can tell whether that keeps its meaning.
+    fn respelled(&self, text: &str) -> String {
+        let mut respelled = text.to_owned();
+        for (range, _) in calls_in(text).into_iter().rev().filter(|(_, called)| called == self.from) {
+            respelled.replace_range(range, &self.to.to_tree().to_string());
+        }
+        respelled
+    }
+}
+
 impl DdlExecutor<'_> {
     /// `before` is the catalog without the routine that has just got this name.
-    pub(crate) async fn keep_calls(&mut self, name: &str, before: &StatementCatalog) -> Result<(), SqlError> {
-        // Looking for the letters first saves splitting every stored text into tokens.
-        let letters = name.to_ascii_lowercase().replace('"', "\"\"");
-        let calls = |text: &str| {
-            text.to_ascii_lowercase().contains(&letters) && calls_in(text).iter().any(|(_, called)| called.name == name)
-        };
-        self.keep_calls_of_views(name, &calls, before)?;
+    pub(crate) async fn keep_calls(
+        &mut self,
+        name: &str,
+        rename: Option<RoutineRename<'_>>,
+        before: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let calls = |text: &str| may_call(text, name) || rename.is_some_and(|rename| may_call(text, &rename.from.name));
+        self.keep_calls_of_views(name, rename, &calls, before)?;
         let after = self.session.current_catalog();
         for code in self.code_expressions().iter().filter(|code| calls(&code.text)) {
-            let typed = |text: &str, catalog| self.bound_code(text, &code.scope, catalog).as_ref().map(print_value);
-            let Some(meant) = typed(&code.text, before) else { continue };
-            if typed(&code.text, &after).as_ref() != Some(&meant) {
-                if typed(&meant, &after).is_none() || typed(&meant, &after) != typed(&meant, before) {
-                    return Err(would_change(name, &code.owner_name()));
-                }
-                self.replace_code(code, meant)?;
-            }
+            let Some(meant) = self.bound_code(&code.text, &code.scope, before) else { continue };
+            let text = spelling_of(meant, &code.text, rename, &|text| self.bound_code(text, &code.scope, &after));
+            self.replace_code(code, text.ok_or_else(|| would_change(name, &code.owner_name()))?)?;
         }
         let keep = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
-            let typed = |text: &str, catalog| ddl.bound_value(text, table, catalog).as_ref().map(print_value);
-            match calls(text).then(|| typed(text, before)).flatten() {
-                Some(meant) if typed(text, &after).as_ref() != Some(&meant) => typed(&meant, &after)
-                    .filter(|found| *found == meant)
-                    .ok_or_else(|| would_change(name, &format!("table {}", table.name))),
-                _ => Ok(text.to_owned()),
-            }
+            let kept = match calls(text).then(|| ddl.bound_value(text, table, before)) {
+                Some(Some(meant)) => spelling_of(meant, text, rename, &|text| ddl.bound_value(text, table, &after)),
+                Some(None) if rename.is_some_and(|rename| rename.respelled(text) != text) => None,
+                _ => Some(text.to_owned()),
+            };
+            kept.ok_or_else(|| would_change(name, &format!("table {}", table.name)))
         };
         self.rewrite_expressions(&keep).await
     }
@@ -54,6 +71,7 @@ impl DdlExecutor<'_> {
     fn keep_calls_of_views(
         &mut self,
         name: &str,
+        rename: Option<RoutineRename<'_>>,
         calls: &dyn Fn(&str) -> bool,
         before: &StatementCatalog,
     ) -> Result<(), SqlError> {
@@ -64,14 +82,21 @@ impl DdlExecutor<'_> {
         let mut callers: Vec<_> = before.objects().into_iter().filter_map(bound).collect();
         // A view can only be bound once the views below it have their new texts.
         callers.sort_by_cached_key(|(query, ..)| height(query));
-        for (meant, view, object) in callers {
+        for (mut meant, view, object) in callers {
+            if let Some(RoutineRename { oid, to, .. }) = rename {
+                meant.rename_calls(&|function| is_routine(function, oid), to);
+            }
             let after = within_view(&self.session.current_catalog());
             let planning = self.session.planning(&after);
             if uninterrupted(|| planning.means(&view.query, &meant, None)) {
                 continue;
             }
             // A refresh reads the text of a continuous aggregate as its user wrote it.
-            let printed = uninterrupted(|| planning.printed(&meant, None)).filter(|_| view.continuous.is_none());
+            let printed = uninterrupted(|| {
+                let printed = planning.printed(&meant, None).filter(|_| view.continuous.is_none());
+                printed
+                    .or_else(|| Some(rename?.respelled(&view.query)).filter(|text| planning.means(text, &meant, None)))
+            });
             let query = printed.ok_or_else(|| would_change(name, &format!("view {}", object.name)))?;
             let kind = ObjectKind::View(View { query, ..view });
             self.session.keep(Command::AlterObject(Object { kind, ..Object::clone(&object) }))?;
@@ -86,6 +111,62 @@ impl DdlExecutor<'_> {
             self.session.planning(&within_view(catalog)).bind_value(&parse_expression(text).ok()?, table, to).ok()
         })
     }
+}
+
+/// A text that `bind` reads as the value of `meant`, as close to the written one as possible.
+fn spelling_of(
+    mut meant: Query,
+    written: &str,
+    rename: Option<RoutineRename<'_>>,
+    bind: &dyn Fn(&str) -> Option<Query>,
+) -> Option<String> {
+    let mut texts = vec![written.to_owned()];
+    if let Some(rename) = rename {
+        let places: Vec<_> = call_places(Some(meant.clone()), rename.oid).into_iter().flatten().collect();
+        texts.extend(with_calls_renamed(written, &places, rename.to));
+        texts.push(rename.respelled(written));
+        meant.rename_calls(&|function| is_routine(function, rename.oid), rename.to);
+    }
+    let typed = print_value(&meant);
+    texts.push(typed.clone());
+    texts.into_iter().find(|text| bind(text).is_some_and(|found| is_spelled(found, &typed)))
+}
+
+/// The default of a parameter gets one more cast to its type each time that it is bound.
+fn is_spelled(mut found: Query, typed: &str) -> bool {
+    if print_value(&found) == typed {
+        return true;
+    }
+    match found.targets.pop().map(|value| (value.node, value.of)) {
+        Some((Node::Cast(value, _), of)) if value.of == of => found.targets.push(*value),
+        _ => return false,
+    }
+    print_value(&found) == typed
+}
+
+/// The places of a routine's calls, where they are known.
+pub(super) fn call_places(query: Option<Query>, oid: u32) -> Vec<Option<Place>> {
+    let mut places = Vec::new();
+    query.unwrap_or_default().any(&mut |part, _| {
+        if let Node::Call(call) = &part.node
+            && is_routine(&call.function, oid)
+        {
+            places.push(part.place);
+        }
+        false
+    });
+    places
+}
+
+fn is_routine(function: &Function, oid: u32) -> bool {
+    let Implementation::Routine(routine) = &function.implementation else { return false };
+    routine.downcast_ref::<Callee>().is_some_and(|callee| callee.oid == oid)
+}
+
+/// Looking for the letters first saves splitting every stored text into tokens.
+fn may_call(text: &str, name: &str) -> bool {
+    let letters = name.to_ascii_lowercase().replace('"', "\"\"");
+    text.to_ascii_lowercase().contains(&letters) && calls_in(text).iter().any(|(_, called)| called.name == name)
 }
 
 pub(super) fn would_change(name: &str, caller: &str) -> SqlError {

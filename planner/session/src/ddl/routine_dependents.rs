@@ -3,15 +3,13 @@
 
 use std::sync::Arc;
 
-use meridian_planner_base::error::{Place, SqlError};
-use meridian_planner_binder::registry::Implementation;
-use meridian_planner_binder::tree::{Node, Query};
-use meridian_planner_catalog::routines::callee::Callee;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::tree::Query;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::routines::calls::calls_in;
-use meridian_planner_syntax::routines::expressions::{with_calls_renamed, with_column_renamed};
+use meridian_planner_syntax::routines::expressions::with_column_renamed;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
@@ -21,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use super::code_expressions::CodeExpression;
-use super::overloads::would_change;
+use super::overloads::{RoutineRename, call_places, would_change};
 
 impl DdlExecutor<'_> {
     /// Drops what calls a routine, or refuses.
@@ -60,36 +58,30 @@ impl DdlExecutor<'_> {
         self.detach_expressions(&calls_it, what, cascade).await
     }
 
-    /// Makes stored expressions call a routine by its new name. `before` has it under the old one.
+    /// Makes stored definitions call a routine by its new name. `before` has it under the old one.
     pub(crate) async fn follow_routine(
         &mut self,
-        oid: u32,
-        (from, to): (&Name, &Name),
+        rename: RoutineRename<'_>,
         before: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let after = self.session.current_catalog();
-        let follow = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
-            if !calls(text, from) {
-                return Ok(text.to_owned());
+        self.rename_in_aggregates(rename, before)?;
+        self.keep_calls(&rename.to.name, Some(rename), before).await
+    }
+
+    fn rename_in_aggregates(&mut self, rename: RoutineRename<'_>, before: &StatementCatalog) -> Result<(), SqlError> {
+        for object in before.aggregates_calling(rename.oid) {
+            let mut routine = definition_of(&object)?;
+            let oids = before.support_oids(&routine);
+            let names = routine.aggregate.iter_mut().flat_map(|options| options.functions_mut());
+            names
+                .zip(&oids)
+                .filter(|(_, oid)| **oid == Some(rename.oid))
+                .for_each(|(name, _)| name.clone_from(rename.to));
+            if self.session.current_catalog().support_oids(&routine) != oids {
+                return Err(would_change(&rename.to.name, &format!("aggregate {}", object.name)));
             }
-            let lost = || would_change(&to.name, &format!("table {}", table.name));
-            let places = call_places(Some(ddl.bound_value(text, table, before).ok_or_else(lost)?), oid);
-            let renamed = with_calls_renamed(text, &places.iter().flatten().copied().collect::<Vec<_>>(), to)?;
-            let is_same = call_places(ddl.bound_value(&renamed, table, &after), oid).len() == places.len();
-            is_same.then_some(renamed).ok_or_else(lost)
-        };
-        self.rewrite_expressions(&follow).await?;
-        for code in self.code_expressions() {
-            let places: Vec<_> =
-                call_places(self.bound_code(&code.text, &code.scope, before), oid).into_iter().flatten().collect();
-            if places.is_empty() {
-                continue;
-            }
-            let text = with_calls_renamed(&code.text, &places, to)?;
-            if call_places(self.bound_code(&text, &code.scope, &after), oid).len() != places.len() {
-                return Err(would_change(&to.name, &code.owner_name()));
-            }
-            self.replace_code(&code, text)?;
+            let kind = ObjectKind::Routine(StoredRoutine { definition: routine.stored(), name: routine.name.name });
+            self.keep_altered(Object { kind, ..Object::clone(&object) })?;
         }
         Ok(())
     }
@@ -153,10 +145,9 @@ impl DdlExecutor<'_> {
     }
 }
 
-/// Whether a view or a job would lose the routine if it got another name.
-pub(crate) fn is_called_by_name(catalog: &StatementCatalog, name: &Name) -> bool {
-    let in_job = catalog.view.jobs().any(|job| Name::parse(&job.procedure).is_ok_and(|called| called == *name));
-    in_job || !views_calling(catalog, name).is_empty()
+/// Whether a job would lose the routine if it got another name.
+pub(crate) fn is_called_by_job(catalog: &StatementCatalog, name: &Name) -> bool {
+    catalog.view.jobs().any(|job| Name::parse(&job.procedure).is_ok_and(|called| called == *name))
 }
 
 fn views_calling(catalog: &StatementCatalog, name: &Name) -> Vec<Arc<Object>> {
@@ -167,19 +158,4 @@ fn views_calling(catalog: &StatementCatalog, name: &Name) -> Vec<Arc<Object>> {
 
 fn calls(text: &str, name: &Name) -> bool {
     calls_in(text).iter().any(|(_, called)| called == name)
-}
-
-/// The places of a routine's calls, where they are known.
-fn call_places(query: Option<Query>, oid: u32) -> Vec<Option<Place>> {
-    let mut places = Vec::new();
-    query.unwrap_or_default().any(&mut |part, _| {
-        if let Node::Call(call) = &part.node
-            && let Implementation::Routine(routine) = &call.function.implementation
-            && routine.downcast_ref::<Callee>().is_some_and(|callee| callee.oid == oid)
-        {
-            places.push(part.place);
-        }
-        false
-    });
-    places
 }

@@ -33,7 +33,8 @@ use meridian_proto::sqlstate::{
 use meridian_proto::{ColumnId, SqlType};
 
 use super::executor::interpreter;
-use crate::ddl::routine_dependents::is_called_by_name;
+use crate::ddl::overloads::RoutineRename;
+use crate::ddl::routine_dependents::is_called_by_job;
 use crate::session::Session;
 
 impl Session {
@@ -87,7 +88,7 @@ impl Session {
             Some(_) => return Err(exists(routine)),
             None => {
                 self.ddl().keep_new_object(object, catalog).await?;
-                self.ddl().keep_calls(&routine.name.name, catalog).await?;
+                self.ddl().keep_calls(&routine.name.name, None, catalog).await?;
             }
         }
         if is_built_in(&routine.name.name) && !yields(&routine.name.name) {
@@ -151,23 +152,15 @@ impl Session {
             if holder(&object, &routine, catalog).is_some() {
                 return Err(exists(&routine));
             }
-            if is_called_by_name(catalog, &before) || !catalog.aggregates_calling(old.oid).is_empty() {
-                return Err(SqlError::unsupported(
-                    "cannot rename or move a routine that a view, an aggregate or a job calls",
-                ));
+            if is_called_by_job(catalog, &before) {
+                return Err(SqlError::unsupported("cannot rename or move a routine that a job calls"));
             }
         }
         self.keep(Command::AlterObject(object))?;
-        // A routine that only moves keeps its name, under which its old calls no longer find it.
-        let is_moved = routine.name.schema != before.schema;
-        if is_moved {
-            self.ddl().follow_routine(old.oid, (&before, &routine.name), catalog).await?;
+        if routine.name == before {
+            return Ok(());
         }
-        self.ddl().keep_calls(&routine.name.name, catalog).await?;
-        if routine.name.name != before.name {
-            self.ddl().follow_routine(old.oid, (&before, &routine.name), catalog).await?;
-        }
-        Ok(())
+        self.ddl().follow_routine(RoutineRename { oid: old.oid, from: &before, to: &routine.name }, catalog).await
     }
 
     /// Gives the defaults of parameters the functions, types and times that they mean in this session.
