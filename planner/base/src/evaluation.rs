@@ -18,6 +18,10 @@ pub struct PlanHazards {
     pub fails_in_batches: bool,
     /// Whether a call has side effects, or runs a routine.
     pub has_effects: bool,
+    /// Whether two runs at one snapshot may give different rows.
+    pub may_vary: bool,
+    /// Whether a volatile call is the cause of that.
+    pub is_volatile: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,6 +58,12 @@ impl SharedEvaluation {
         self.irreversible_count.load(Ordering::Relaxed)
     }
 
+    /// Whether a rollback would undo all that the statement has done so far.
+    #[must_use]
+    pub fn is_reversible(&self) -> bool {
+        self.irreversible_count() == self.get().earlier_irreversible_count
+    }
+
     pub fn note_irreversible(&self) {
         self.irreversible_count.fetch_add(1, Ordering::Relaxed);
     }
@@ -77,6 +87,8 @@ impl SharedEvaluation {
         known.may_overflow |= more.may_overflow;
         known.fails_in_batches |= more.fails_in_batches;
         known.has_effects |= more.has_effects;
+        known.may_vary |= more.may_vary;
+        known.is_volatile |= more.is_volatile;
     }
 
     /// Whether the statement's plans are the ordinary ones, which the plan cache holds.

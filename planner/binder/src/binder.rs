@@ -41,6 +41,7 @@ mod updatable_views;
 mod parts;
 mod ctes;
 mod locking;
+mod lock_terms;
 mod lock_bounds;
 mod queries;
 mod targets;

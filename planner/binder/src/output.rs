@@ -118,7 +118,7 @@ pub(crate) fn references(relation: usize, count: usize) -> impl Iterator<Item = 
 /// Visits each relation that a query's plan reads, with the number of levels between the two. A recursive term runs
 /// many times, and is visited twice.
 pub(crate) fn visit_sources(query: &Query, depth: usize, each: &mut dyn FnMut(&Source, usize)) {
-    if let Some(lock) = &query.correlated_lock {
+    if let Some(lock) = &query.inline_lock {
         each(&Source::Part { index: lock.part, query: None }, depth);
     }
     let mut inner: Vec<&Query> = Vec::new();

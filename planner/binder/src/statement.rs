@@ -361,6 +361,23 @@ impl BoundOperation {
             }
         }
     }
+
+    /// The queries that run once, while the statement is being bound.
+    pub(crate) fn queries_mut(&mut self) -> Vec<&mut OutputQuery> {
+        match self {
+            Self::Query(rows) => vec![rows],
+            Self::Lock(lock) => lock.window.iter_mut().chain([&mut lock.rows]).collect(),
+            Self::Insert(insert) => Arc::get_mut(insert).map(BoundInsert::queries_mut).unwrap_or_default(),
+            Self::Change(change) => {
+                change.returning.iter_mut().map(|returning| &mut returning.rows).chain([&mut change.rows]).collect()
+            }
+            Self::Merge(merge) => {
+                let inserted = merge.unmatched.iter_mut().flat_map(BoundInsert::queries_mut);
+                let changed = merge.matched.iter_mut().map(|change| &mut change.rows);
+                changed.chain(inserted).chain([&mut merge.join]).collect()
+            }
+        }
+    }
 }
 
 impl WritePolicies {
@@ -396,6 +413,14 @@ impl BoundInsert {
         source
             .chain(self.update().map(|update| &update.rows))
             .chain(self.returning.iter().map(|returning| &returning.rows))
+    }
+
+    fn queries_mut(&mut self) -> Vec<&mut OutputQuery> {
+        let returned = self.returning.iter_mut().map(|returning| &mut returning.rows);
+        match &mut self.source {
+            BoundSource::Values(_, groups) => groups.iter_mut().map(|group| &mut group.row).chain(returned).collect(),
+            BoundSource::Query(rows) => returned.chain([rows]).collect(),
+        }
     }
 
     fn privileges(&self) -> Privileges {

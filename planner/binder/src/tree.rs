@@ -47,8 +47,8 @@ pub struct Query {
     pub may_vary: bool,
     /// FOR UPDATE and FOR SHARE. Within a bound statement they have become its parts.
     pub locks: Vec<RowLock>,
-    /// The locks of a correlated subquery within a bound statement.
-    pub correlated_lock: Option<Arc<CorrelatedLock>>,
+    /// The locks of a subquery that runs within its reader's plan.
+    pub inline_lock: Option<Arc<InlineLock>>,
     /// For a statement's or a view's whole query: whether it has such a clause at any level, or in a view.
     pub locks_rows: bool,
 }
@@ -62,12 +62,22 @@ pub struct RowLock {
 
 /// Locks each row of a query between its sort and its limit. The last targets are all columns of `tables`.
 #[derive(Debug, PartialEq)]
-pub struct CorrelatedLock {
+pub struct InlineLock {
     /// The statement's part that stands for the privileges and the table locks.
     pub part: usize,
     pub tables: Vec<Arc<meridian_proto::catalog::Table>>,
     pub is_shared: bool,
     pub wait: RowWait,
+    pub pace: LockPace,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockPace {
+    /// Single rows, in a run of the query for each outer row.
+    Correlated,
+    /// Single rows, since the reader may stop after any of them.
+    SingleRows,
+    Batches,
 }
 
 /// Reaction to rows that other transactions have locked: none, SKIP LOCKED or NOWAIT.
@@ -344,7 +354,7 @@ pub enum Node {
         up: usize,
         index: usize,
     },
-    /// `GROUPING(...)` of expressions that are keys of the query's groups.
+    /// `GROUPING(...)` of expressions that are keys of the groups of the innermost query that they read.
     Grouping(Vec<Expr>),
     Window(usize),
     Set(usize),
@@ -497,6 +507,12 @@ impl Expr {
             Node::Column(ColumnRef { up, .. }) | Node::Aggregate { up, .. } => Some(up),
             _ => None,
         }
+    }
+
+    /// The levels up to the query whose groups a `GROUPING` asks about; `None` for any other expression.
+    #[must_use]
+    pub fn grouping_level(&self) -> Option<usize> {
+        matches!(self.node, Node::Grouping(_)).then(|| self.own_parts().filter_map(Self::level).min().unwrap_or(0))
     }
 
     /// The highest volatility of the calls and casts. Those of a query's aggregates, windows and sets do not count.

@@ -125,7 +125,12 @@ pub(crate) struct Lowering<'a> {
     may_overflow: bool,
     /// Whether a call has side effects, or runs a routine.
     has_effects: bool,
+    /// Whether two runs at one snapshot may give different rows.
+    may_vary: bool,
+    is_volatile: bool,
     has_row_locks: bool,
+    /// Whether a subquery locks each row only when its reader asks for it.
+    locks_single_rows: bool,
     /// Whether a term of WHERE waits for the sort, and must then end with the limit.
     has_single_row_terms: bool,
     /// Whether a function waits for other nodes or sessions.
@@ -166,6 +171,8 @@ struct Frame {
     is_in_limit: bool,
     /// Whether the expression at hand is one of very many subqueries in an OR.
     is_in_long_or: bool,
+    /// Whether the expression at hand is an operand of AND, OR, CASE or COALESCE.
+    is_in_branch: bool,
     /// Whether the level has a LIMIT without a sort or an aggregate, and so reads only a part of its input.
     stops_early: bool,
     /// Whether the level has a LIMIT or an OFFSET, and side effects in its select list.
@@ -211,7 +218,10 @@ impl<'a> Lowering<'a> {
             is_speculative: false,
             may_overflow: false,
             has_effects: false,
+            may_vary: false,
+            is_volatile: false,
             has_row_locks: false,
+            locks_single_rows: false,
             has_single_row_terms: false,
             has_awaited_calls: false,
             has_seed: false,

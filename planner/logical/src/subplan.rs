@@ -18,7 +18,7 @@ use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::supervision::interruptible;
-use meridian_planner_binder::tree::CorrelatedLock;
+use meridian_planner_binder::tree::InlineLock;
 
 pub(crate) use self::call::{SubplanCall, SubplanCallOptions};
 pub(crate) use self::row_lock::RowLockCall;
@@ -41,7 +41,7 @@ pub trait SubplanRunner: fmt::Debug + Send + Sync {
     fn expect_row_locks(&self);
 
     /// Locks the rows of the tables whose columns `row` has. Returns false if SKIP LOCKED passes over them.
-    fn lock_row(&self, lock: &CorrelatedLock, row: RecordBatch) -> Result<bool, SqlError>;
+    fn lock_row(&self, lock: &InlineLock, row: RecordBatch) -> Result<bool, SqlError>;
 
     /// Blocks the thread until `work` is done, or its statement must stop.
     fn block_on(&self, work: BoxFuture<'_, Result<(), SqlError>>) -> Result<(), SqlError>;

@@ -1,12 +1,13 @@
 //! SELECT. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
 
+mod sent_rows;
 pub(crate) mod lazy;
 mod binary_form;
 pub(crate) mod cursors;
 pub(crate) mod columns;
 pub(crate) mod explain;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use arrow::array::RecordBatch;
 use datafusion::execution::SessionState;
@@ -17,6 +18,7 @@ use futures::StreamExt;
 use meridian_client::cluster::CatalogView;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::evaluation::EvaluationState;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};
 use meridian_planner_binder::types::{OID, Type, Typmod};
 use meridian_planner_catalog::backups::Backups;
@@ -45,6 +47,7 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use self::lazy::LazyStart;
 use crate::dispatch::{Described, or_texts};
 use crate::dml::write_statement::syntax_of;
 use crate::plan_cache::has_join;
@@ -260,7 +263,12 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let PlannedQuery { columns, plan, locks_rows, .. } = self.plan_or_fill(query, parameters, cancel).await?;
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
+        let environment = self.environment();
+        let PlannedQuery { columns, plan, locks_rows, .. } =
+            self.plan_through_cache(query, parameters, &catalog, Arc::clone(&environment), cancel).await?;
+        self.check_replayed(&snapshot.view)?;
         if !plan.is::<KeyedExec>() {
             self.dml().flush_changes().await?;
         }
@@ -269,7 +277,58 @@ impl Session {
         }
         let schema = plan.schema();
         let rows = self.start_plan(plan, None, cancel).await?;
-        Ok(Outcome::Rows { columns, schema, rows: self.first_rows(rows).await?, tag: "SELECT" })
+        let lazy = || self.lazy_start(query, parameters, catalog, &environment, cancel);
+        Ok(Outcome::Rows { columns, schema, rows: self.first_rows(rows, lazy).await?, tag: "SELECT" })
+    }
+
+    /// Like [`Self::select`], for COPY TO. That waits for a schema change of its tables.
+    pub(crate) async fn select_for_copy(
+        &mut self,
+        query: &Query,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
+        let environment = self.environment();
+        let PlannedQuery { columns, plan, locks_rows, .. } =
+            self.plan_by(&catalog, Arc::clone(&environment), &*query.tree()?, &[], cancel).await?;
+        self.check_unclaimed(&snapshot.view)?;
+        if locks_rows {
+            return Box::pin(self.dml().run_query(query, &[], cancel)).await;
+        }
+        let schema = plan.schema();
+        let rows = self.start_plan(plan, None, cancel).await?;
+        let lazy = || self.lazy_start(query, &[], catalog, &environment, cancel);
+        Ok(Outcome::Rows { columns, schema, rows: self.first_rows(rows, lazy).await?, tag: "SELECT" })
+    }
+
+    /// The session may run other statements by the time that this plan is made.
+    fn lazy_start(
+        &self,
+        query: &Query,
+        parameters: &[ScalarValue],
+        catalog: StatementCatalog,
+        environment: &Environment,
+        cancel: &CancellationToken,
+    ) -> LazyStart {
+        let evaluation = self.evaluation.nested();
+        evaluation.set(EvaluationState { is_lazy: true, stops_early: self.code.is_nested(), ..self.evaluation.get() });
+        let settings = Arc::new(Mutex::new(self.settings().clone()));
+        let environment = Arc::new(Environment { evaluation, settings, ..environment.clone() });
+        let binary_columns = if self.code.is_nested() { Vec::new() } else { self.binary_columns.clone() };
+        let (query, parameters) = (query.clone(), parameters.to_vec());
+        let gateway = Arc::clone(&self.gateway);
+        let options = self.join_options(cancel);
+        Box::pin(async move {
+            let plan = {
+                let planning = Planning::new(&gateway.base, environment, &catalog).with_parameters(&parameters);
+                let mut planned = planning.query(&*query.tree()?)?;
+                keep_oids(&mut planned.plan, &binary_columns);
+                planning.optimize(planned)?
+            };
+            let cancel = options.cancel.clone();
+            start(prepare(uncut_plan_in(&gateway.base, &plan, &cancel).await?, options)?, &gateway, &cancel)
+        })
     }
 
     /// Executes CALL: runs the query that calls the procedure, and discards its rows.
@@ -319,7 +378,7 @@ impl Session {
     ) -> Result<PlannedQuery, SqlError> {
         let snapshot = self.statement_snapshot(cancel).await?;
         let catalog = self.statement_catalog(&snapshot);
-        let planned = self.plan_through_cache(query, parameters, &catalog, cancel).await?;
+        let planned = self.plan_through_cache(query, parameters, &catalog, self.environment(), cancel).await?;
         self.check_replayed(&snapshot.view).map(|()| planned)
     }
 
@@ -333,9 +392,9 @@ impl Session {
         query: &Query,
         parameters: &[ScalarValue],
         catalog: &StatementCatalog,
+        environment: Arc<Environment>,
         cancel: &CancellationToken,
     ) -> Result<PlannedQuery, SqlError> {
-        let environment = self.environment();
         // A cached plan must not depend on tables that only this transaction has created or changed.
         let fingerprint = query.fingerprint().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
         let Some(fingerprint) = fingerprint else {

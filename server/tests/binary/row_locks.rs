@@ -90,3 +90,20 @@ async fn skip_locked_makes_no_calls_beyond_its_limit() {
     first.run("COMMIT").await;
     assert_eq!(second.rows("SELECT * FROM tried ORDER BY id").await, ["1", "1", "2"]);
 }
+
+#[tokio::test]
+async fn a_subquery_locks_only_the_rows_that_its_reader_needs() {
+    let node = Node::start();
+    let (first, second) = (node.connect().await, node.connect().await);
+    first.run("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 6)").await;
+    let unlocked = "SELECT array_agg(id) FROM (SELECT id FROM t ORDER BY id FOR UPDATE SKIP LOCKED) x WHERE id % 7 > 0";
+    for (inner, outer, expected) in [
+        ("", "WHERE id % 2 = 0", "{1,3,5}"),
+        ("", "WHERE id % 2 = 0 LIMIT 2", "{1,3,5,6}"),
+        ("LIMIT 5", "WHERE id % 2 = 0 LIMIT 2", "{5,6}"),
+    ] {
+        first.run(&format!("BEGIN; SELECT * FROM (SELECT id FROM t ORDER BY id {inner} FOR UPDATE) x {outer}")).await;
+        assert_eq!(second.one(unlocked).await, expected, "{inner} {outer}");
+        first.run("ROLLBACK").await;
+    }
+}

@@ -141,6 +141,9 @@ impl Binder<'_> {
             argument.any(&mut |part, depth| {
                 refused = match part.node {
                     Node::Aggregate { up, .. } if up == depth => Some("aggregate function calls cannot be nested"),
+                    Node::Grouping(_) if depth > 0 && part.grouping_level() == Some(depth) => {
+                        Some("aggregate function calls cannot be nested")
+                    }
                     Node::Window(_) if depth == 0 => {
                         Some("aggregate function calls cannot contain window function calls")
                     }
@@ -177,19 +180,16 @@ impl Binder<'_> {
     }
 
     pub(super) fn grouping(&mut self, arguments: &[&ast::Expr]) -> Result<Expr> {
-        let clause = self.level().clause;
+        let keys = arguments.iter().map(|key| self.expr(key).and_then(|key| self.known(key)));
+        let grouping = Expr::new(Node::Grouping(keys.collect::<Result<_>>()?), Type::Int4);
+        let clause = self.levels[self.levels.len() - 1 - grouping.grouping_level().unwrap_or(0)].clause;
         if !clause.allows_aggregates() {
             return Err(SqlError::new(
                 GROUPING_ERROR,
                 format!("grouping operations are not allowed in {}", clause.name()),
             ));
         }
-        let keys = arguments.iter().map(|key| self.expr(key).and_then(|key| self.known(key)));
-        let keys: Vec<Expr> = keys.collect::<Result<_>>()?;
-        if keys.iter().all(|key| matches!(key.node, Node::Column(column) if column.up > 0)) {
-            return Err(SqlError::unsupported("GROUPING of the groups of an outer query is not supported"));
-        }
-        Ok(Expr::new(Node::Grouping(keys), Type::Int4))
+        Ok(grouping)
     }
 }
 

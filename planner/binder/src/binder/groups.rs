@@ -144,8 +144,8 @@ impl Binder<'_> {
         if *has_varying_row && query.groups.as_ref().is_some_and(|groups| groups.sets.len() > 1) {
             return Err(SqlError::unsupported("a hypothetical row of columns is not supported with grouping sets"));
         }
-        let is_grouping = |part: &Expr| matches!(part.node, Node::Grouping(_));
-        let has_grouping = || query.targets.iter().flat_map(Expr::own_parts).any(is_grouping);
+        let is_grouping = |value: &Expr| value.any(&mut |part, depth| part.grouping_level() == Some(depth));
+        let has_grouping = || query.targets.iter().any(is_grouping);
         if query.groups.is_none() && query.aggregates.is_empty() && query.having.is_none() && !has_grouping() {
             return Ok(());
         }
@@ -174,26 +174,40 @@ impl Check<'_> {
         match &value.node {
             Node::Column(column) if column.up == 0 => return self.column(value, *column, false),
             Node::Set(index) => return self.expr(&self.query.sets[*index]),
-            Node::Grouping(keys) => {
-                let message = "arguments to GROUPING must be grouping expressions of the associated query level";
-                let stray = keys.iter().find(|key| !self.groups.keys[..self.groups.named].contains(key));
-                return stray.map_or(Ok(()), |key| Err(SqlError::new(GROUPING_ERROR, message).at(key.place)));
-            }
-            Node::Subquery(_, query) => {
-                let mut checked = Ok(());
-                query.any(&mut |part, depth| {
-                    if let Node::Column(column) = part.node
-                        && column.up == depth + 1
-                    {
-                        checked = self.column(part, column, true);
-                    }
-                    checked.is_err()
-                });
-                checked?;
-            }
+            Node::Grouping(keys) if value.grouping_level() == Some(0) => return self.grouping(keys, 0),
+            Node::Subquery(_, query) => self.subquery(query)?,
             _ => {}
         }
         deeper(|| value.operands().into_iter().try_for_each(|operand| self.expr(operand)))
+    }
+
+    fn subquery(&mut self, query: &Query) -> Result<()> {
+        let mut checked = Ok(());
+        query.any(&mut |part, depth| {
+            match &part.node {
+                Node::Grouping(keys) if part.grouping_level() == Some(depth + 1) => {
+                    checked = self.grouping(keys, depth + 1);
+                }
+                Node::Column(column) if column.up == depth + 1 => {
+                    checked = self.column(part, *column, true);
+                }
+                _ => {}
+            }
+            checked.is_err()
+        });
+        checked
+    }
+
+    /// As in PostgreSQL, a subquery can only name the keys that are columns.
+    fn grouping(&self, keys: &[Expr], depth: usize) -> Result<()> {
+        let message = "arguments to GROUPING must be grouping expressions of the associated query level";
+        let is_key = |key: &Expr| {
+            (depth == 0 || matches!(key.node, Node::Column(_)))
+                && self.groups.keys[..self.groups.named].contains(&key.lifted(depth))
+        };
+        keys.iter()
+            .find(|key| !is_key(key))
+            .map_or(Ok(()), |key| Err(SqlError::new(GROUPING_ERROR, message).at(key.place)))
     }
 
     fn column(&mut self, value: &Expr, column: ColumnRef, is_in_subquery: bool) -> Result<()> {
@@ -242,7 +256,7 @@ fn late_call_in(key: &Expr) -> Option<SqlError> {
     key.any(&mut |part, depth| {
         let refused = match part.node {
             Node::Aggregate { up, .. } if up == depth => Some((GROUPING_ERROR, "aggregate functions")),
-            Node::Grouping(_) if depth == 0 => Some((GROUPING_ERROR, "grouping operations")),
+            Node::Grouping(_) if part.grouping_level() == Some(depth) => Some((GROUPING_ERROR, "grouping operations")),
             Node::Window(_) if depth == 0 => Some((WINDOWING_ERROR, "window functions")),
             _ => None,
         };

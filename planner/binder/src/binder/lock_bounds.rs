@@ -1,54 +1,71 @@
-//! PostgreSQL locks the rows of a subquery as its reader fetches them. A locking part runs to its end here, so it gets
-//! the conditions and the limit of its only reader. The reader keeps both. Only comparisons move, since the part also
-//! runs for rows and branches that the reader excludes, and before its calls change any setting.
+//! PostgreSQL locks the rows of a subquery as its reader fetches them. A locking part runs to its end before its
+//! reader, and locks the same rows if comparisons and a limit tell them in advance. Any other subquery with one reader
+//! moves into that reader's plan. There it skips excluded branches, and keeps step with the reader's calls.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 
 use super::Binder;
-use super::locking::{has_outer_join, window_of};
-use crate::casts::is_stable;
-use crate::registry::Implementation;
-use crate::rewrite::rewrite_expr;
+use super::lock_terms::{MovableTerms, is_comparison, may_run_twice, move_terms};
+use super::locking::{take_inline_query, window_of};
+use crate::output::{ColumnUse, OutputQuery, is_uncorrelated, reader_of, visit_sources};
+use crate::registry::Volatility;
+use crate::rewrite::{children, operands};
 use crate::statement::{BoundLock, BoundOperation, StatementPart};
-use crate::tree::{Choice, Expr, Node, Query, RowWait, Source, Sublink};
+use crate::tree::{Choice, Expr, LockPace, Node, Query, RowWait, Source, Sublink};
 use crate::types::Type;
 use crate::{Result, deeper};
 
-/// The rows that a reader needs of a relation.
+/// The way in which a reader asks for the rows of a query.
+#[derive(Clone, Default)]
 struct RowDemand {
-    terms: Vec<Expr>,
-    /// OFFSET and LIMIT. `None` unless `terms` are all the conditions before them.
-    window: Option<(Option<Expr>, Expr)>,
+    extent: ReadExtent,
+    /// Whether the query stands in a branch, or has got a term that must not be computed ahead of the reader.
+    is_deferred: bool,
+    /// Whether the reader's plan runs the query at most once, and can take locks.
+    may_inline: bool,
 }
 
-struct DemandSearch<'a> {
-    parts: &'a [StatementPart],
-    reader_counts: &'a [usize],
-    /// By the indexes of the locking parts.
-    found: BTreeMap<usize, RowDemand>,
+#[derive(Clone, Default)]
+enum ReadExtent {
+    #[default]
+    All,
+    First {
+        offset: Option<Box<Expr>>,
+        limit: Box<Expr>,
+    },
+    /// The reader may stop after any row.
+    Unknown,
+}
+
+struct LockPlacement<'a> {
+    parts: &'a mut [StatementPart],
+    /// For each part, whether it has one reader and is, or leads to, a lock.
+    is_placed: Vec<bool>,
+    is_visited: Vec<bool>,
+    /// The rows that are read of the locks that remain parts.
+    extents: Vec<(usize, ReadExtent)>,
+    inlined_count: usize,
+    /// The highest volatility among the inlined queries.
+    volatility: Volatility,
 }
 
 impl Binder<'_> {
     pub(super) fn bound_locks(
         &mut self,
         parts: &mut [StatementPart],
-        main: &BoundOperation,
+        main: &mut BoundOperation,
         reader_counts: &[usize],
     ) -> Result<()> {
         if !parts.iter().any(|part| matches!(part.operation, BoundOperation::Lock(_))) {
             return Ok(());
         }
-        let mut search = DemandSearch { parts, reader_counts, found: BTreeMap::new() };
-        for operation in parts.iter().map(|part| &part.operation).chain([main]) {
-            operation.queries().into_iter().for_each(|rows| search.visit(&rows.query));
-        }
-        for (index, RowDemand { terms, window }) in search.found {
-            let count = window.map(|(offset, limit)| self.row_count(offset, limit)).transpose()?;
-            if let BoundOperation::Lock(lock) = &mut parts[index].operation {
-                restrict(lock, terms, count);
+        for (index, extent) in LockPlacement::new(parts, reader_counts).place(main) {
+            if let (ReadExtent::First { offset, limit }, BoundOperation::Lock(lock)) =
+                (extent, &mut parts[index].operation)
+            {
+                limit_lock(lock, self.row_count(offset.map(|offset| *offset), *limit)?);
             }
         }
         Ok(())
@@ -62,130 +79,244 @@ impl Binder<'_> {
     }
 }
 
-impl DemandSearch<'_> {
-    fn visit(&mut self, statement: &Query) {
-        statement.visit(&mut |level| {
-            self.note_reader(level, level.limit.clone());
-            for part in level.expressions().into_iter().flat_map(Expr::own_parts) {
-                if let Node::Subquery(Sublink::Exists, inner) = &part.node {
-                    self.note_reader(inner, Some(bigint(1)));
-                }
-            }
-            for relation in &level.relations {
-                match &relation.source {
-                    Source::View { query, .. } if query.locks_rows => deeper(|| self.visit(query)),
-                    _ => {}
-                }
-            }
-        });
+impl<'a> LockPlacement<'a> {
+    fn new(parts: &'a mut [StatementPart], reader_counts: &[usize]) -> Self {
+        let mut is_placed = Vec::with_capacity(parts.len());
+        for (part, readers) in parts.iter().zip(reader_counts) {
+            let leads_to_lock = match &part.operation {
+                BoundOperation::Query(rows) => reads_any(&rows.query, &is_placed),
+                other => matches!(other, BoundOperation::Lock(lock) if !lock.locked.is_empty()),
+            };
+            is_placed.push(leads_to_lock && *readers == 1);
+        }
+        let is_visited =
+            parts.iter().zip(reader_counts).map(|(part, readers)| *readers == 0 && !part.operation.writes()).collect();
+        Self { parts, is_placed, is_visited, extents: Vec::new(), inlined_count: 0, volatility: Volatility::Volatile }
     }
 
-    fn note_reader(&mut self, reader: &Query, limit: Option<Expr>) {
-        let Some(from) = &reader.from else { return };
-        let is_fixed = |count: &Expr| is_comparison(count, None);
-        let limit =
-            limit.filter(|limit| streams_one_relation(reader) && reader.offset.iter().chain([limit]).all(is_fixed));
-        let join_conditions = if has_outer_join(from) { Vec::new() } else { from.conditions() };
-        for (index, relation) in reader.relations.iter().enumerate() {
-            if matches!(relation.source, Source::Query(_) | Source::View { .. } | Source::Part { .. })
-                && !from.is_nullable(index)
-            {
-                let demand =
-                    RowDemand { terms: Vec::new(), window: limit.clone().map(|limit| (reader.offset.clone(), limit)) };
-                self.pass_down(
-                    &relation.source,
-                    demand.and(reader.condition.iter().chain(join_conditions.clone()), index),
-                );
+    fn place(mut self, main: &mut BoundOperation) -> Vec<(usize, ReadExtent)> {
+        self.visit_operation(main);
+        for index in (0..self.parts.len()).rev() {
+            if self.is_visited[index] {
+                continue;
             }
+            let vacant = BoundOperation::Query(OutputQuery::new(Query::default(), ColumnUse::Internal));
+            let mut operation = std::mem::replace(&mut self.parts[index].operation, vacant);
+            let inlined_before = self.inlined_count;
+            self.visit_operation(&mut operation);
+            self.parts[index].operation = operation;
+            // The readers' copies of a CTE still name the lock's part, which has no rows now.
+            self.parts[index].is_stored |= self.inlined_count > inlined_before;
+        }
+        self.extents
+    }
+
+    fn visit_operation(&mut self, operation: &mut BoundOperation) {
+        for rows in operation.queries_mut() {
+            let demand = RowDemand { may_inline: rows.inputs.is_none(), ..RowDemand::default() };
+            self.visit_shared(&mut rows.query, demand);
         }
     }
 
-    fn pass_down(&mut self, source: &Source, demand: RowDemand) {
-        let (inner, takes_terms): (&Query, _) = match source {
-            _ if demand.terms.is_empty() && demand.window.is_none() => return,
-            Source::Part { index, .. } if self.reader_counts[*index] != 1 => return,
-            Source::Query(query) => (query, true),
-            Source::View { query, is_barrier, .. } => (query, !is_barrier),
-            // PostgreSQL moves no condition into a CTE that locks rows.
-            Source::Part { query: Some(query), .. } => (query, false),
-            Source::Part { index, query: None } => return self.note_lock(*index, demand),
-            _ => return,
+    /// Leaves other queries shared, by which the lowering knows the fields of one subquery's row.
+    fn visit_shared(&mut self, query: &mut Arc<Query>, demand: RowDemand) {
+        if reads_any(query, &self.is_placed) {
+            self.visit(Arc::make_mut(query), demand);
+        }
+    }
+
+    fn visit(&mut self, query: &mut Query, mut demand: RowDemand) {
+        let inlined_before = self.inlined_count;
+        demand.may_inline &= is_uncorrelated(query);
+        demand.extent = demand.extent.within(query);
+        for relation in 0..query.relations.len() {
+            deeper(|| self.visit_relation(query, relation, demand.clone()));
+        }
+        for cte in query.ctes.iter_mut().filter(|cte| cte.uses > 0) {
+            let first_term = RowDemand {
+                may_inline: demand.may_inline && cte.uses == 1 && cte.step.is_some(),
+                ..RowDemand::default()
+            };
+            deeper(|| self.visit_shared(&mut cte.query, first_term));
+        }
+        for value in children(query).0 {
+            self.visit_value(value, demand.is_deferred, demand.may_inline);
+        }
+        if self.inlined_count > inlined_before {
+            query.volatility = query.volatility.max(self.volatility);
+            query.may_vary = true;
+        }
+    }
+
+    fn visit_value(&mut self, value: &mut Expr, is_deferred: bool, may_inline: bool) {
+        if let Node::Subquery(sublink, query) = &mut value.node {
+            let first = ReadExtent::First { offset: None, limit: bigint(1).into() };
+            let extent = if *sublink == Sublink::Exists { first } else { ReadExtent::All };
+            deeper(|| self.visit_shared(query, RowDemand { extent, is_deferred, may_inline }));
+        }
+        let has_branches = matches!(value.node, Node::Case(_) | Node::Choice(Choice::Coalesce, _) | Node::Or(_));
+        for (position, operand) in operands(&mut value.node).into_iter().enumerate() {
+            deeper(|| self.visit_value(operand, is_deferred || has_branches && position > 0, may_inline));
+        }
+    }
+
+    fn visit_relation(&mut self, reader: &mut Query, relation: usize, demand: RowDemand) {
+        let mut source = std::mem::replace(&mut reader.relations[relation].source, Source::Given);
+        let movable = match &source {
+            Source::View { is_barrier: true, .. } => MovableTerms::None,
+            Source::View { .. } => MovableTerms::WithoutLookups,
+            _ => MovableTerms::All,
         };
-        if streams_one_relation(inner) && inner.offset.is_none() && inner.limit.is_none() {
-            let demand = demand.below(inner, takes_terms).and(inner.condition.iter(), 0);
-            deeper(|| self.pass_down(&inner.relations[0].source, demand));
+        match &mut source {
+            Source::Query(query) | Source::View { query, .. } if reads_any(query, &self.is_placed) => {
+                let inner = Arc::make_mut(query);
+                let demand = demand.passed_down(reader, relation, inner, movable);
+                self.visit(inner, demand);
+            }
+            Source::Set(set) => {
+                let demand = RowDemand { extent: ReadExtent::All, ..demand };
+                set.inputs.iter_mut().for_each(|input| self.visit(input, demand.clone()));
+            }
+            Source::Part { index, query: Some(query) } if self.is_placed[*index] => {
+                // PostgreSQL moves no condition into a CTE that locks rows.
+                let demand = demand.passed_down(reader, relation, Arc::make_mut(query), MovableTerms::None);
+                self.visit_cte(*index, query, demand);
+            }
+            Source::Part { index, query: None } if self.is_placed[*index] => {
+                if let Some(query) = self.place_lock(*index, reader, relation, demand) {
+                    source = Source::Query(query.into());
+                }
+            }
+            _ => {}
         }
+        reader.relations[relation].source = source;
     }
 
-    fn note_lock(&mut self, index: usize, demand: RowDemand) {
-        let BoundOperation::Lock(lock) = &self.parts[index].operation else { return };
-        let query = &lock.rows.query;
-        let counts_rows = lock.window.is_some() || query.offset.is_some() || query.limit.is_some();
-        let demand = demand.below(query, !counts_rows && query.windows.is_empty() && query.sets.is_empty());
-        // Each query between the outermost reader and the lock has a demand too, which may say less.
-        let rank = |demand: &RowDemand| (demand.terms.len(), demand.window.is_some());
-        if !query.with_ties && self.found.get(&index).is_none_or(|known| rank(known) < rank(&demand)) {
-            self.found.insert(index, demand);
+    fn visit_cte(&mut self, index: usize, query: &mut Arc<Query>, demand: RowDemand) {
+        let inlined_before = self.inlined_count;
+        let is_on_demand = demand.needs_inlining();
+        self.visit_shared(query, demand);
+        self.is_visited[index] = true;
+        let part = &mut self.parts[index];
+        part.operation = BoundOperation::Query(OutputQuery::new(Arc::clone(query), ColumnUse::Internal));
+        part.is_stored &= !is_on_demand || self.inlined_count == inlined_before;
+    }
+
+    /// Returns the query that takes the place of the part, if the lock moves into its reader's plan.
+    fn place_lock(
+        &mut self,
+        index: usize,
+        reader: &mut Query,
+        relation: usize,
+        mut demand: RowDemand,
+    ) -> Option<Query> {
+        let BoundOperation::Lock(lock) = &mut self.parts[index].operation else { return None };
+        demand.may_inline &= can_inline(lock);
+        let movable = if lock.window.is_some() { MovableTerms::None } else { MovableTerms::All };
+        let demand = demand.passed_down(reader, relation, Arc::make_mut(&mut lock.rows.query), movable);
+        if !demand.needs_inlining() {
+            self.extents.extend((!lock.rows.query.with_ties).then_some((index, demand.extent)));
+            return None;
         }
+        let mut query = inlined(lock, index, &demand.extent);
+        self.inlined_count += 1;
+        self.volatility = self.volatility.max(query.volatility);
+        self.visit(&mut query, demand);
+        // No rule moves the reader's other conditions below a limit.
+        Some(Query {
+            limit: Some(bigint(i64::MAX)),
+            volatility: query.volatility,
+            may_vary: true,
+            ..reader_of(query.columns(), Source::Query(query.into()))
+        })
     }
 }
 
 impl RowDemand {
-    /// Adds the terms of conditions that can move into a relation.
-    fn and<'a>(mut self, conditions: impl Iterator<Item = &'a Expr>, relation: usize) -> Self {
-        for term in conditions.flat_map(Expr::terms) {
-            if is_comparison(term, Some(relation)) {
-                self.terms.push(term.clone());
-            } else {
-                self.window = None;
-            }
-        }
-        self
+    /// Moves the reader's terms into the query of its relation, and returns the demand on that query.
+    fn passed_down(self, reader: &mut Query, relation: usize, inner: &mut Query, movable: MovableTerms) -> Self {
+        let movable =
+            if self.may_inline || movable == MovableTerms::None { movable } else { MovableTerms::Comparisons };
+        let moved = move_terms(reader, relation, inner, movable);
+        let extent = match self.extent {
+            ReadExtent::First { .. } if moved.has_rest => ReadExtent::Unknown,
+            extent => extent,
+        };
+        Self { extent, is_deferred: self.is_deferred || moved.are_computed, ..self }
     }
 
-    /// The same in terms of the relations that a query reads.
-    fn below(self, query: &Query, takes_terms: bool) -> Self {
-        let terms: Vec<Expr> =
-            self.terms.iter().filter(|_| takes_terms).filter_map(|term| inlined(term, query)).collect();
-        Self { window: self.window.filter(|_| terms.len() == self.terms.len()), terms }
+    fn needs_inlining(&self) -> bool {
+        self.may_inline && (self.is_deferred || matches!(self.extent, ReadExtent::Unknown))
     }
 }
 
-/// A term over the relations of a query; `None` if it reads a computed column.
-fn inlined(term: &Expr, query: &Query) -> Option<Expr> {
-    let (mut term, mut is_whole) = (term.clone(), true);
-    rewrite_expr(&mut term, 0, &mut |part, _| {
-        let Node::Column(column) = part.node else { return };
-        match query.targets[..query.names.len()].get(column.position) {
-            Some(value) if value.of == part.of && matches!(value.node, Node::Column(own) if own.up == 0) => {
-                *part = value.clone()
+impl ReadExtent {
+    /// The rows that a query needs after its WHERE, to return these.
+    fn within(self, query: &Query) -> Self {
+        let counts = || query.offset.iter().chain(&query.limit);
+        match (self, &query.limit) {
+            _ if !streams_one_relation(query) => Self::All,
+            (Self::All, None) => Self::All,
+            _ if query.inline_lock.is_some() => Self::Unknown,
+            (extent, None) if query.offset.is_none() => extent,
+            (Self::All, Some(limit)) if counts().all(is_known_early) => {
+                Self::First { offset: query.offset.clone().map(Box::new), limit: limit.clone().into() }
             }
-            _ => is_whole = false,
+            _ if counts().any(has_subquery) => Self::All,
+            _ => Self::Unknown,
         }
+    }
+}
+
+/// Whether a query reads one of the marked parts.
+fn reads_any(query: &Query, is_marked: &[bool]) -> bool {
+    let mut reads = false;
+    visit_sources(query, 0, &mut |source, _| {
+        reads |= matches!(source, Source::Part { index, .. } if is_marked.get(*index) == Some(&true));
     });
-    is_whole.then_some(term)
+    reads
 }
 
-/// Whether a value only compares constants and the columns of one relation, and so cannot fail or change.
-fn is_comparison(value: &Expr, relation: Option<usize>) -> bool {
-    value.own_parts().all(|part| match &part.node {
-        Node::Column(column) => column.up == 0 && Some(column.relation) == relation,
-        Node::Call(call) | Node::Quantified { call, .. } => {
-            matches!(call.function.implementation, Implementation::Compare(_))
-        }
-        Node::Cast(from, _) => {
-            let widens = from.of.is_integer() && part.of == Type::Int8 || from.of.is_string() && part.of == Type::Text;
-            widens || from.is_constant() && !is_stable(&from.of, &part.of)
-        }
-        Node::Constant(_) | Node::Literal(_) | Node::Parameter(_) | Node::Array(_) | Node::In(_) => true,
-        Node::And(_) | Node::Or(_) | Node::Not(_) | Node::Test(..) | Node::IsDistinct(_) | Node::Between { .. } => true,
-        _ => false,
-    })
+/// Whether a locking part can compute a LIMIT or an OFFSET of its reader.
+fn is_known_early(count: &Expr) -> bool {
+    is_comparison(count)
+        || count.volatility() == Volatility::Immutable
+            && may_run_twice(count)
+            && count.own_parts().all(|part| part.level().is_none())
+}
+
+fn has_subquery(value: &Expr) -> bool {
+    value.own_parts().any(|part| matches!(part.node, Node::Subquery(..)))
+}
+
+/// A limit that is not a constant would apply only after all rows are locked.
+fn can_inline(lock: &BoundLock) -> bool {
+    let query = &lock.rows.query;
+    let window = lock.window.iter().flat_map(|window| &window.query.targets);
+    window.chain(&query.offset).chain(&query.limit).all(is_comparison)
+        && !query.with_ties
+        && query.sets.is_empty()
+        && !lock.skips_unmatched
+}
+
+/// Takes the query out of a locking part.
+fn inlined(lock: &mut BoundLock, index: usize, extent: &ReadExtent) -> Query {
+    let query = Arc::make_mut(&mut lock.rows.query);
+    query.targets.extend_from_within(lock.width..query.names.len());
+    query.names.truncate(lock.width);
+    if let Some(window) = lock.window.take() {
+        [query.offset, query.limit] =
+            [0, 1].map(|position| Some(window.query.targets[position].clone()).filter(|count| !count.is_null()));
+    }
+    let is_read_whole = matches!(extent, ReadExtent::All) && query.limit.is_none();
+    take_inline_query(lock, index, if is_read_whole { LockPace::Batches } else { LockPace::SingleRows })
 }
 
 /// Whether each row of a query stems from the next fitting row of its only relation.
 fn streams_one_relation(query: &Query) -> bool {
+    let is_join = |part: &Expr| matches!(&part.node, Node::Subquery(_, inner) if !is_uncorrelated(inner));
     query.relations.len() == 1
+        && !query.condition.iter().flat_map(Expr::own_parts).any(is_join)
         && query.groups.is_none()
         && query.windows.is_empty()
         && query.sets.is_empty()
@@ -194,17 +325,12 @@ fn streams_one_relation(query: &Query) -> bool {
         && query.qualify.is_none()
 }
 
-fn restrict(lock: &mut BoundLock, terms: Vec<Expr>, count: Option<Expr>) {
-    let query = Arc::make_mut(&mut lock.rows.query);
-    if !terms.is_empty() {
-        query.condition =
-            Some(Expr::new(Node::And(query.condition.take().into_iter().chain(terms).collect()), Type::Bool));
-    }
-    let Some(count) = count else { return };
+fn limit_lock(lock: &mut BoundLock, count: Expr) {
     if lock.wait == RowWait::Skip {
         let window = Arc::make_mut(&mut lock.window.get_or_insert_with(|| window_of(None, None)).query);
         window.targets[1] = least(window.targets[1].clone(), count);
     } else {
+        let query = Arc::make_mut(&mut lock.rows.query);
         query.limit = Some(query.limit.take().into_iter().fold(count, least));
     }
 }

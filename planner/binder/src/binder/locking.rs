@@ -15,7 +15,7 @@ use crate::output::{ColumnUse, OutputQuery, columns_of, insert_targets, is_uncor
 use crate::registry::Volatility;
 use crate::rewrite::rewrite_expr;
 use crate::statement::{BoundLock, BoundOperation, TableAccess};
-use crate::tree::{CorrelatedLock, Expr, From, JoinKind, Node, Query, Relation, RowLock, RowWait, Source};
+use crate::tree::{Expr, From, InlineLock, JoinKind, LockPace, Node, Query, Relation, RowLock, RowWait, Source};
 use crate::types::Type;
 use crate::{Result, deeper};
 
@@ -86,7 +86,9 @@ impl Binder<'_> {
         }
         Arc::make_mut(&mut lock.rows.query).relations = relations;
         if is_correlated {
-            return Ok(self.with_correlated_lock(lock));
+            let query = take_inline_query(&mut lock, self.state().parts.len(), LockPace::Correlated);
+            self.add_part(BoundOperation::Lock(Box::new(lock)), true);
+            return Ok(query);
         }
         let index = self.add_part(BoundOperation::Lock(Box::new(lock)), true);
         let mut reader = reader_of(columns, Source::Part { index, query: None });
@@ -98,21 +100,6 @@ impl Binder<'_> {
         }
         literals.into_iter().for_each(|(position, value)| reader.targets[position] = value);
         Ok(reader)
-    }
-
-    /// Returns the query of a lock, which takes its row locks itself in each run. The part keeps no rows to lock.
-    fn with_correlated_lock(&mut self, mut lock: BoundLock) -> Query {
-        let targets = vec![Expr::new(Node::Constant(true.into()), Type::Bool)];
-        let constant = Query { targets, names: vec!["row".to_owned()], ..Query::default() };
-        let rows = std::mem::replace(&mut lock.rows, OutputQuery::new(constant, ColumnUse::Internal));
-        let (tables, is_shared, wait) = (std::mem::take(&mut lock.locked), lock.is_shared, lock.wait);
-        let part = self.add_part(BoundOperation::Lock(Box::new(BoundLock { width: 1, ..lock })), true);
-        Query {
-            correlated_lock: Some(Arc::new(CorrelatedLock { part, tables, is_shared, wait })),
-            volatility: rows.query.volatility.max(Volatility::Volatile),
-            may_vary: true,
-            ..Arc::unwrap_or_clone(rows.query)
-        }
     }
 
     /// Adds the tables of a relation to a lock, and returns their columns. A view or subquery is made to pass them on.
@@ -158,6 +145,21 @@ impl Binder<'_> {
         relation.columns.extend(added.iter().map(|(name, value)| value.field(name)));
         insert_targets(query, width, added);
         Ok(columns_of(index, &relation.columns).split_off(width + 1))
+    }
+}
+
+/// Returns the query of a lock, which takes its row locks itself in each run. The part keeps no rows to lock.
+pub(super) fn take_inline_query(lock: &mut BoundLock, part: usize, pace: LockPace) -> Query {
+    let targets = vec![Expr::new(Node::Constant(true.into()), Type::Bool)];
+    let constant = Query { targets, names: vec!["row".to_owned()], ..Query::default() };
+    let rows = std::mem::replace(&mut lock.rows, OutputQuery::new(constant, ColumnUse::Internal));
+    let tables = std::mem::take(&mut lock.locked);
+    lock.width = 1;
+    Query {
+        inline_lock: Some(Arc::new(InlineLock { part, tables, is_shared: lock.is_shared, wait: lock.wait, pace })),
+        volatility: rows.query.volatility.max(Volatility::Volatile),
+        may_vary: true,
+        ..Arc::unwrap_or_clone(rows.query)
     }
 }
 
@@ -214,7 +216,7 @@ fn check_lateral(query: &Query) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn has_outer_join(from: &From) -> bool {
+fn has_outer_join(from: &From) -> bool {
     let From::Join(join) = from else { return false };
     join.kind != JoinKind::Inner || deeper(|| has_outer_join(&join.left) || has_outer_join(&join.right))
 }

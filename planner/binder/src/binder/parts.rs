@@ -71,12 +71,12 @@ impl<'a> Binder<'a> {
         Ok(Query { locks_rows: inner.locks_rows, ..query? })
     }
 
-    pub(super) fn finish_statement(mut self, main: BoundOperation) -> Result<BoundStatement> {
+    pub(super) fn finish_statement(mut self, mut main: BoundOperation) -> Result<BoundStatement> {
         let mut parts = std::mem::take(&mut self.state().parts);
         let mut after_main = Vec::new();
         if !parts.is_empty() {
             let reader_counts = count_readers(&parts, &main);
-            self.bound_locks(&mut parts, &main, &reader_counts)?;
+            self.bound_locks(&mut parts, &mut main, &reader_counts)?;
             choose_stored(&mut parts, &reader_counts);
             after_main = schedule(&mut parts, &main);
         }

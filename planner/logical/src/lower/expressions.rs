@@ -54,6 +54,12 @@ impl Lowering<'_> {
                 None => Value::null(&expr.of.arrow(None)),
             },
             _ if self.is_session_value(expr) => self.session_value(expr),
+            Node::And(_) | Node::Or(_) | Node::Case(_) | Node::Choice(..) => {
+                let outer = std::mem::replace(&mut self.frame().is_in_branch, true);
+                let value = self.bound_height(|lowering| lowering.computed(expr));
+                self.frame().is_in_branch = outer;
+                value
+            }
             _ => self.bound_height(|lowering| lowering.computed(expr)),
         }
     }
@@ -111,7 +117,7 @@ impl Lowering<'_> {
                 self.row_subquery(query)
             }
             Node::Subquery(sublink, query) => self.sublink(sublink, query),
-            Node::Grouping(keys) => self.grouping(keys),
+            Node::Grouping(keys) => self.grouping(keys, expr.grouping_level().unwrap_or(0)),
             _ => self.value(expr),
         }
     }

@@ -137,12 +137,15 @@ impl Lowering<'_> {
         }
     }
 
-    /// `GROUPING(a, b)` has a bit for each key that the row's set lacks.
-    pub(super) fn grouping(&mut self, keys: &[tree::Expr]) -> Result<Value> {
+    /// `GROUPING(a, b)` has a bit for each key that the row's set lacks, in the query `up` levels above.
+    pub(super) fn grouping(&mut self, keys: &[tree::Expr], up: usize) -> Result<Value> {
         let mut bits = Value::constant(0);
         for key in keys {
+            let key = key.lifted(up);
+            let owner = self.frames.iter().rev().nth(up).ok_or_else(|| lost("a group"))?;
+            let position = owner.absences.iter().position(|(known, _)| *known == key);
             let absence =
-                self.frame().absences.iter().find(|(known, _)| known == key).map(|(_, absence)| absence.clone());
+                position.map(|position| self.seen(up, |frame| Some(&frame.absences[position].1))).transpose()?;
             let bit = absence.map_or(Value::constant(0), |absence| absence.arrow_cast(&DataType::Int32));
             bits = bits.with(Operator::Multiply, Value::constant(2)).with(Operator::Plus, bit);
         }

@@ -9,6 +9,9 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, LogicalPlanBuilder, Operator, lit};
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::evaluation::PlanHazards;
+use meridian_planner_binder::deeper;
+use meridian_planner_binder::registry::Volatility;
+use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{Node, Query, Source};
 
 use super::subqueries::{is_correlated, scalar};
@@ -47,12 +50,22 @@ impl Lowering<'_> {
             may_overflow: self.may_overflow || self.has_subqueries || has_cte || has_join && has_limit,
             fails_in_batches: may_fail && !may_sort,
             has_effects: self.has_effects,
+            may_vary: self.may_vary,
+            is_volatile: self.is_volatile,
         })
     }
 
     /// Whether there may be no later plan to make up for an error that this one raises on an excluded row.
     pub(super) fn is_last_attempt(&self) -> bool {
-        self.is_lazy || self.is_cautious || self.has_effects
+        self.is_lazy || self.is_cautious || self.has_effects || self.runs_once
+    }
+
+    /// A cursor cannot make its volatile calls again, and an earlier part may have made one that no rollback undoes.
+    pub(super) fn forbids_second_attempt(&self, statement: &Query) -> bool {
+        let evaluation = &self.statement.environment.evaluation;
+        statement.volatility == Volatility::Effects && StateAccess::has_irreversible_call(statement)
+            || self.is_volatile && evaluation.get().stops_early
+            || !self.stored.parts.is_empty() && !evaluation.is_reversible()
     }
 
     /// Whether the last attempt must not run a plan before its rows are needed.
@@ -71,28 +84,48 @@ impl Lowering<'_> {
 
     /// Takes out the terms of WHERE that may fail on the rows which PostgreSQL's index scan would never reach.
     pub(super) fn postpone_terms(&mut self, query: &Query, terms: &mut Vec<Expr>) {
-        if !self.follows_index(query) || is_correlated(query) && !self.is_lazy {
+        let becomes_subplan = self.is_lazy
+            || self.runs_once
+                && query.volatility < Volatility::Volatile
+                && query.limit.iter().all(|limit| limit.is_constant());
+        if !self.follows_index(query) || is_correlated(query) && !becomes_subplan {
             return;
         }
         self.is_speculative |= terms.iter().any(is_partial);
         self.may_overflow |= terms.iter().any(is_fallible);
-        // A cautious plan keeps its terms, since it would have to sort the whole table.
-        if self.is_lazy {
+        // Late terms cost a sort of the whole table, so they wait for a second attempt if there can be one.
+        if self.is_lazy || self.runs_once {
             self.frame().terms_after_sort.splice(..0, terms.extract_if(.., |term| is_fallible(term)));
         }
     }
 
     /// Whether a query asks for the first rows of one table, by a column of an index or of a hypertable.
     pub(super) fn follows_index(&self, query: &Query) -> bool {
-        let ([relation], Some(first), Some(_)) = (query.relations.as_slice(), query.order.first(), &query.limit) else {
+        query.limit.is_some() && query.order.first().is_some_and(|first| self.is_indexed(query, first.by))
+    }
+
+    /// Whether a target is such a column, also through the views that PostgreSQL merges into their reader.
+    fn is_indexed(&self, query: &Query, target: usize) -> bool {
+        let ([relation], Some(Node::Column(key))) =
+            (query.relations.as_slice(), query.targets.get(target).map(|value| &value.node))
+        else {
             return false;
         };
-        let (Source::Table { table, .. }, Node::Column(key)) = (&relation.source, &query.targets[first.by].node) else {
-            return false;
+        let has_index = match &relation.source {
+            Source::Table { table, .. } => {
+                table.is_hypertable
+                    || table.key.contains(&key.position)
+                    || self.catalog().facts(&table.name).indexed.contains(&key.position)
+            }
+            Source::Query(inner) | Source::View { query: inner, is_barrier: false, .. } => {
+                inner.limit.is_none()
+                    && inner.offset.is_none()
+                    && inner.volatility < Volatility::Volatile
+                    && deeper(|| self.is_indexed(inner, key.position))
+            }
+            _ => false,
         };
-        (table.is_hypertable
-            || table.key.contains(&key.position)
-            || self.catalog().facts(&table.name).indexed.contains(&key.position))
+        has_index
             && query.groups.is_none()
             && query.distinct.is_none()
             && query.windows.is_empty()
@@ -117,7 +150,7 @@ impl Lowering<'_> {
         let is_single = self.folded(limit).literal() == Some(&ScalarValue::Int64(Some(1))) && !query.with_ties;
         if rows.columns.is_empty()
             || !self.names_outer_columns(&rows.plan)
-            || !(self.is_lazy || has_partial_condition(&rows.plan))
+            || !(self.is_lazy || has_partial_condition(&rows.plan) || self.runs_once && self.may_fail_early(&rows.plan))
         {
             return Ok(rows);
         }

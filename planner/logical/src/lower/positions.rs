@@ -43,7 +43,7 @@ fn has_positions(relation: &Relation) -> bool {
                 && inner.windows.is_empty()
                 && inner.sets.is_empty()
                 && inner.order.is_empty()
-                && inner.correlated_lock.is_none();
+                && inner.inline_lock.is_none();
             matches!(&inner.relations[..], [only] if keeps_rows && !only.has_marker && deeper(|| has_positions(only)))
         }
         _ => false,

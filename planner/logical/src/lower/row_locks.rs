@@ -1,10 +1,10 @@
-//! FOR UPDATE in a correlated subquery. The subquery is a subplan for each outer row, and locks the rows that reach its
-//! limit, as PostgreSQL's LockRows does.
+//! FOR UPDATE within a plan. The subquery locks the rows that reach its limit, as PostgreSQL's LockRows does.
+//! A correlated one is a subplan for each outer row.
 
 use std::sync::Arc;
 
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, ScalarUDF};
-use meridian_planner_binder::tree::Query;
+use meridian_planner_binder::tree::{LockPace, Query};
 
 use super::{Lowering, Result, Value, filtered};
 use crate::rules::sorted_inputs::ALL_ROWS;
@@ -13,7 +13,7 @@ use crate::subplan::RowLockCall;
 impl Lowering<'_> {
     /// `plan` has the query's sorted rows, with all columns of its relations.
     pub(super) fn lock_rows(&mut self, plan: LogicalPlan, query: &Query) -> Result<LogicalPlan> {
-        let Some(lock) = query.correlated_lock.as_ref().filter(|lock| !lock.tables.is_empty()) else { return Ok(plan) };
+        let Some(lock) = query.inline_lock.as_ref().filter(|lock| !lock.tables.is_empty()) else { return Ok(plan) };
         let width: usize = lock.tables.iter().map(|table| table.schema.columns.len()).sum();
         let mut columns = Vec::with_capacity(width);
         for target in &query.targets[query.targets.len() - width..] {
@@ -21,19 +21,20 @@ impl Lowering<'_> {
             columns.push(self.written_out(value, &target.field(""))?.0.expr);
         }
         self.has_row_locks = true;
+        self.locks_single_rows |= lock.pace == LockPace::SingleRows;
         let runner = self.subplan_context(&plan)?.runner;
         runner.expect_row_locks();
         let call = ScalarUDF::from(RowLockCall::new(Arc::clone(lock), runner)).call(columns);
         // No rule moves a condition below a limit.
         let rows = LogicalPlanBuilder::from(plan).limit(0, Some(ALL_ROWS))?.build()?;
-        filtered(rows, self.on_single_rows(Value::flag(call))?.expr)
+        filtered(rows, if lock.pace == LockPace::Batches { call } else { self.on_single_rows(Value::flag(call))?.expr })
     }
 
-    /// Whether a lowered subquery locks rows at any level.
+    /// Whether a lowered subquery has a correlated lock at any level.
     pub(super) fn locks_rows(&self, query: &Query) -> bool {
         let mut locks = false;
         if self.has_row_locks {
-            query.visit(&mut |level| locks |= level.correlated_lock.is_some());
+            query.visit(&mut |level| locks |= level.inline_lock.iter().any(|lock| lock.pace == LockPace::Correlated));
         }
         locks
     }

@@ -9,7 +9,6 @@ use datafusion::logical_expr::{
 };
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::{Implementation, Volatility};
-use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree::{self, Distinct, Node, Order, Query};
 use meridian_planner_binder::types::Type;
 
@@ -42,10 +41,12 @@ impl Lowering<'_> {
     pub(super) fn query_in(&mut self, frame: Frame, query: &Query, keeps_keys: bool) -> Result<(Rows, Vec<SortExpr>)> {
         if self.frames.is_empty() && query.volatility == Volatility::Effects {
             self.find_interleaved_calls(query);
-            self.runs_once = StateAccess::has_irreversible_call(query);
         }
         if self.frames.is_empty() {
             self.has_effects |= query.volatility == Volatility::Effects || calls_routine(query);
+            self.may_vary |= query.may_vary;
+            self.is_volatile |= query.volatility >= Volatility::Volatile;
+            self.runs_once = self.forbids_second_attempt(query);
         }
         let stops_early = query.limit.is_some() && query.order.is_empty() && query.groups.is_none();
         let limits_effects = (query.limit.is_some() || query.offset.is_some()) && self.has_acting_target(query);
@@ -136,7 +137,7 @@ impl Lowering<'_> {
         let late_terms = std::mem::take(&mut self.frame().terms_after_sort);
         let is_postponed = postponed(query)
             || !late_terms.is_empty()
-            || query.correlated_lock.is_some()
+            || query.inline_lock.is_some()
             || self.may_fail_beyond_limit(query)?;
         let (mut plan, mut values, order) = match &query.distinct {
             Some(Distinct::On(on)) if has_late_targets(query, on) => self.distinct_first(plan, query, keys, on)?,
@@ -146,7 +147,7 @@ impl Lowering<'_> {
         if !late_terms.is_empty() {
             plan = filtered(keep_sort(plan)?, joined(late_terms, Operator::And))?;
         }
-        if query.correlated_lock.is_some() && has_computed_limit(query) {
+        if query.inline_lock.is_some() && has_computed_limit(query) {
             // The filter on the numbers of the rows would come after all of them are locked.
             return Err(SqlError::unsupported("row locks in a correlated subquery need a constant LIMIT and OFFSET"));
         }

@@ -8,8 +8,11 @@
 //! | a subquery that may fail, in a very long OR | each join would repeat all conditions before it |
 //! | a subquery beside a side effect, below LIMIT or OFFSET | the effect would come before the join and the limit |
 //! | a correlated subquery with FOR UPDATE | a join would lock rows beyond its limit |
+//! | an uncorrelated subquery that locks rows within the plan | a join would run in an excluded branch |
+//! | an uncorrelated subquery between such locks and a LIMIT | a join would lock all rows |
 //! | in a lazy plan, each subquery | a join evaluates it for excluded rows |
 //! | in a cautious plan, a correlated subquery that may fail | the same |
+//! | without a second attempt, a subquery in a branch whose operand may overflow | the same |
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -32,7 +35,7 @@ use super::{Lowering, Result, Value, lost, projected};
 use crate::expansion::{check_size, too_complex};
 use crate::rules::decorrelate::{nests_deeper_than, outer_columns, subquery_of, subquery_plan_mut};
 use crate::rules::effects::is_volatile;
-use crate::rules::partial_functions::has_partial;
+use crate::rules::partial_functions::{has_partial, is_fallible};
 use crate::rules::sorted_inputs::{is_sorted, keep_sort};
 use crate::subplan::{SubplanCall, SubplanCallOptions, SubplanContext, SubplanTable};
 
@@ -56,15 +59,20 @@ impl Lowering<'_> {
         let is_interleaved =
             self.streams_rows || self.locks_rows(query) || !self.interleaved_accesses(query).is_empty();
         let is_lazy = self.is_lazy || self.is_last_attempt() && self.may_fail_as_join(&plan)?;
+        let may_lock =
+            self.has_row_locks && query.volatility >= Volatility::Volatile && outer_columns(&plan)?.is_empty();
         let is_on_demand = is_interleaved
+            || may_lock && self.frame().is_in_target
             || is_lazy
+            || self.runs_once && self.frame().is_in_branch && is_fallible(&value.expr) && !is_volatile(&plan)
+            || self.locks_single_rows && !may_lock && self.frame().stops_early && outer_columns(&plan)?.is_empty()
             || self.frame().limits_effects
                 && self.frame().is_in_target
                 && (self.frame().skips_rows || !outer_columns(&plan)?.is_empty())
             || self.frame().is_in_long_or && has_partial(&plan)
             || is_deep && query.volatility == Volatility::Effects;
         let is_repeated = self.recursion_depth > 0 && query.volatility >= Volatility::Volatile;
-        if !(is_deep || is_on_demand || is_repeated) {
+        if !(is_deep || is_on_demand || is_repeated || may_lock) {
             return Ok(value);
         }
         if self.reads_outer_buffer(&plan)? {

@@ -193,7 +193,7 @@ fn is_wrapper(query: &Query) -> bool {
 fn without_targets(query: &Query) -> Option<Query> {
     let is_simple = query.groups.is_none() && query.sets.is_empty() && query.offset.is_none() && !query.with_ties;
     let computes = query.targets.iter().any(|target| !matches!(target.node, Node::Column(_) | Node::Constant(_)));
-    (is_simple && computes && query.correlated_lock.is_none()).then(|| Query {
+    (is_simple && computes && query.inline_lock.is_none()).then(|| Query {
         targets: Vec::new(),
         names: Vec::new(),
         order: Vec::new(),

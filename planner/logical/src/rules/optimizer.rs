@@ -35,6 +35,7 @@ use super::long_chains::SimplifyBalanced;
 use super::long_lists::ShowLists;
 use super::null_keys::StrictKeys;
 use super::row_by_row::UnbufferedFilters;
+use super::sorted_inputs::SpillingSorts;
 use super::twin_timestamps::UnlessTwins;
 use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
 
@@ -75,6 +76,7 @@ pub(crate) fn physical_rules(joins: PhysicalRule) -> Vec<PhysicalRule> {
     rules.push(Arc::new(LocalGroups));
     rules.push(Arc::new(SkipEmptyBatches));
     rules.push(Arc::new(UnbufferedFilters));
+    rules.push(Arc::new(SpillingSorts));
     rules.push(Arc::new(ShowLists));
     rules.into_iter().map(|rule| Arc::new(Checked(rule)) as PhysicalRule).collect()
 }

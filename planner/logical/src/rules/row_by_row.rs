@@ -13,6 +13,7 @@ use datafusion::physical_plan::filter::FilterExec;
 use meridian_fragment::TreeWalk;
 use meridian_fragment::join::Plan;
 
+use super::barrier::SecurityBarrier;
 use super::guards::may_fail;
 use super::partial_functions::is_partial;
 use super::sorted_inputs::with_deferred_errors;
@@ -78,7 +79,7 @@ fn batching_of(plan: &LogicalPlan) -> Option<Batching> {
 
 fn is_streaming(plan: &LogicalPlan) -> bool {
     use LogicalPlan::{Filter, Limit, Projection, SubqueryAlias};
-    matches!(plan, Projection(_) | Filter(_) | SubqueryAlias(_) | Limit(_))
+    matches!(plan, Projection(_) | Filter(_) | SubqueryAlias(_) | Limit(_)) || SecurityBarrier::of(plan).is_some()
 }
 
 /// Keeps filters from collecting single rows into batches.

@@ -4,13 +4,18 @@
 use std::sync::Arc;
 
 use datafusion::common::Result;
+use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::functions::math::expr_fn::random;
 use datafusion::logical_expr::{
     Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCtePlan,
     Window, WindowFunctionDefinition, lit,
 };
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::limit::LocalLimitExec;
+use datafusion::physical_plan::sorts::sort::SortExec;
 use meridian_fragment::TreeWalk;
+use meridian_fragment::join::Plan;
 
 use super::barrier::SecurityBarrier;
 use super::decorrelate::{outer_columns, subquery_of};
@@ -158,5 +163,31 @@ fn limit_sort(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
             Ok(Transformed::yes(LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte))))
         }
         _ => Ok(Transformed::no(plan)),
+    }
+}
+
+/// Takes [`ALL_ROWS`] out of sorts again. With any limit a sort is a heap, which cannot spill.
+#[derive(Debug)]
+pub(super) struct SpillingSorts;
+
+impl PhysicalOptimizerRule for SpillingSorts {
+    fn name(&self) -> &'static str {
+        "spilling_sorts"
+    }
+
+    fn schema_check(&self) -> bool {
+        false
+    }
+
+    fn optimize(&self, plan: Plan, _config: &ConfigOptions) -> Result<Plan> {
+        let spilling = plan.transform_up(|node| {
+            let Some(heap) = node.downcast_ref::<SortExec>().filter(|sort| sort.fetch() >= Some(ALL_ROWS)) else {
+                return Ok(Transformed::no(node));
+            };
+            let sort = SortExec::new(heap.expr().clone(), Arc::clone(heap.input()))
+                .with_preserve_partitioning(heap.preserve_partitioning());
+            Ok(Transformed::yes(Arc::new(LocalLimitExec::new(Arc::new(sort), ALL_ROWS)) as Plan))
+        });
+        spilling.data()
     }
 }

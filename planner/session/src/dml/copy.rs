@@ -27,7 +27,6 @@ use super::routine_host::{RoutineHost, RowCode};
 use super::rows::RowMaker;
 use super::table_keys::refers_to_itself;
 use super::table_writer::TableWriter;
-use crate::query::PlannedQuery;
 use crate::stream::check;
 
 /// State of a COPY FROM STDIN between its batches.
@@ -201,14 +200,7 @@ impl WriteExecutor<'_> {
         let outcome = match &copy.source {
             CopySource::Write(write) => Box::pin(self.session.run_statement(write, none, cancel)).await?,
             CopySource::Query(query) => {
-                let PlannedQuery { columns, plan, locks_rows, .. } =
-                    self.session.plan_query(query, none, cancel).await?;
-                if !locks_rows {
-                    let rows = self.session.run_plan(plan, None, cancel).await?;
-                    let rows = self.session.first_rows(rows).await?;
-                    return Ok(Outcome::CopyOut { options, parquet: copy.file.parquet, columns, rows });
-                }
-                Box::pin(self.run_query(&Query::of_tree(Arc::clone(query)), none, cancel)).await?
+                Box::pin(self.session.select_for_copy(&Query::of_tree(Arc::clone(query)), cancel)).await?
             }
         };
         let Outcome::Rows { columns, rows, .. } = outcome else { return Ok(outcome) };

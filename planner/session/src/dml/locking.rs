@@ -10,7 +10,7 @@ use meridian_client::cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_binder::statement::{BoundLock, BoundOperation};
-use meridian_planner_binder::tree::{CorrelatedLock, RowWait};
+use meridian_planner_binder::tree::{InlineLock, RowWait};
 use meridian_planner_logical::plan::with_limit;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{
@@ -110,10 +110,10 @@ impl WriteExecutor<'_> {
         Ok(kept.split_off(offset.min(kept.len())))
     }
 
-    /// Locks one row of a correlated subquery, at the pinned snapshot. Returns false if the row is skipped.
-    pub(crate) async fn lock_correlated(
+    /// Locks rows for a running plan, at the pinned snapshot. Returns false if SKIP LOCKED skips its single row.
+    pub(crate) async fn lock_inline(
         &mut self,
-        lock: &CorrelatedLock,
+        lock: &InlineLock,
         row: RecordBatch,
         cancel: &CancellationToken,
     ) -> Result<bool, SqlError> {

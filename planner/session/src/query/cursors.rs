@@ -303,7 +303,8 @@ impl Session {
             let (schema, mut rows) = (plan.schema(), start(plan, &self.gateway, &stop)?);
             if let Some((hazards, lazy)) = reserve {
                 let (gateway, stop) = (Arc::clone(&self.gateway), stop.clone());
-                rows = or_lazy(rows, hazards, move || start(lazy, &gateway, &stop));
+                let lazy = Box::pin(async move { start(lazy, &gateway, &stop) });
+                rows = or_lazy(rows, hazards, lazy, Arc::clone(&self.gateway.runtime.memory_pool));
             }
             (columns, schema, rows, None)
         };

@@ -1,7 +1,9 @@
 //! Decides whether a statement that has failed on a value runs again with lazy plans.
 
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_fragment::is_data_exception;
 use meridian_planner_base::error::SqlError;
@@ -14,12 +16,18 @@ use meridian_proto::sqlstate::{
     SERIALIZATION_FAILURE,
 };
 
+use super::sent_rows::{SentRows, after_held};
 use crate::session::Session;
 
-/// Bytes of a speculative plan's first rows that are held back. No query can run again once its client has rows.
+/// Bytes of a speculative plan's first rows that are held back. Most results end within them, and need no hashes.
 const HELD_BYTES_MAX: usize = 256 << 10;
+/// The same where a second run may lack the sent rows. These bytes draw on the pool, and stay a small part of it.
+const VARYING_BYTES_MAX: usize = 32 << 20;
 const OVERFLOWS: [&str; 4] =
     [CARDINALITY_VIOLATION, DATETIME_FIELD_OVERFLOW, INTERVAL_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE];
+
+/// Starts the lazy plan of a query, at the snapshot of its ordinary one.
+pub(super) type LazyStart = BoxFuture<'static, Result<RowStream, SqlError>>;
 
 /// The state before a statement, as far as no rollback restores it.
 pub(crate) struct EffectMark {
@@ -34,13 +42,29 @@ impl Session {
     }
 
     /// Waits for the first rows of a query. Fails if the query is to run again.
-    pub(crate) async fn first_rows(&self, rows: RowStream) -> Result<RowStream, SqlError> {
-        let EvaluationState { is_lazy, hazards, .. } = self.evaluation.get();
+    pub(super) async fn first_rows(
+        &self,
+        rows: RowStream,
+        lazy: impl FnOnce() -> LazyStart,
+    ) -> Result<RowStream, SqlError> {
+        let EvaluationState { is_lazy, hazards, rows_max, .. } = self.evaluation.get();
+        let may_turn_lazy = is_speculative(hazards) && !is_lazy;
         // A loop may end early, and must then have made no calls for many later rows.
-        let holds_rows = is_speculative(hazards) && !is_lazy && !(hazards.has_effects && self.code.is_nested());
+        let holds_rows = may_turn_lazy && !(hazards.has_effects && self.code.is_nested());
         // A chunk was dropped or a table altered under the query, or an excluded row has failed.
         let is_retried = |error: &SqlError| error.sqlstate == SERIALIZATION_FAILURE || self.may_avoid(error, true);
-        hold_first_rows(rows, if holds_rows { HELD_BYTES_MAX } else { 0 }, is_retried).await
+        let pool = &self.gateway.runtime.memory_pool;
+        let bytes_max = match holds_rows {
+            true if hazards.may_vary && rows_max.is_none() && self.evaluation.is_reversible() => VARYING_BYTES_MAX,
+            true => HELD_BYTES_MAX,
+            false => 0,
+        };
+        let (rows, is_whole) = hold_first_rows(rows, bytes_max, pool, is_retried).await?;
+        Ok(if is_whole || !may_turn_lazy || hazards.is_volatile {
+            rows
+        } else {
+            resumable(rows, hazards, lazy(), pool)
+        })
     }
 
     /// Makes the statement's next attempt lazy, if that could avoid the error. The caller undoes its writes.
@@ -63,36 +87,66 @@ impl Session {
     pub(crate) fn turns_to_cursor_plan(&self) -> bool {
         let state = self.evaluation.get();
         self.evaluation.set(EvaluationState { stops_early: true, is_cautious: true, ..state });
-        state.hazards.fails_in_batches || state.hazards.is_speculative
+        let PlanHazards { fails_in_batches, is_speculative, may_overflow, is_volatile, .. } = state.hazards;
+        fails_in_batches || is_speculative || may_overflow && is_volatile
     }
 
     /// Makes the next plan lazy if a cursor needs one in reserve, since no FETCH can plan its query again.
     pub(crate) fn turns_to_reserve_plan(&self) -> Option<PlanHazards> {
         let state = self.evaluation.get();
         self.evaluation.set(EvaluationState { is_lazy: true, ..state });
-        Some(state.hazards).filter(|hazards| is_speculative(*hazards) && !hazards.has_effects)
+        Some(state.hazards).filter(|hazards| is_speculative(*hazards) && !(hazards.has_effects && hazards.is_volatile))
     }
 
     /// A routine may take only the first rows of a query, by INTO or a cursor.
     fn may_avoid(&self, error: &SqlError, is_query: bool) -> bool {
-        let EvaluationState { is_lazy, hazards, earlier_irreversible_count, .. } = self.evaluation.get();
+        let EvaluationState { is_lazy, hazards, .. } = self.evaluation.get();
         let has_unread_rows = hazards.fails_in_batches && !hazards.has_effects && is_query && self.code.is_nested();
         (may_be_excluded(error, hazards) || has_unread_rows && is_data_exception(&error.sqlstate))
             && !is_lazy
-            && self.evaluation.irreversible_count() == earlier_irreversible_count
+            && self.evaluation.is_reversible()
     }
 }
 
-/// The rows of a cursor. `start_lazy` replaces them if one of the first fails, and might be excluded.
-pub(super) fn or_lazy(
-    rows: RowStream,
-    hazards: PlanHazards,
-    start_lazy: impl FnOnce() -> Result<RowStream, SqlError> + Send + 'static,
-) -> RowStream {
+/// The rows of a cursor. Those of `lazy` replace them if one fails, and might be excluded.
+pub(super) fn or_lazy(rows: RowStream, hazards: PlanHazards, lazy: LazyStart, pool: Arc<dyn MemoryPool>) -> RowStream {
     let first = async move {
-        hold_first_rows(rows, HELD_BYTES_MAX, |error| may_be_excluded(error, hazards)).await.or_else(|_| start_lazy())
+        match hold_first_rows(rows, HELD_BYTES_MAX, &pool, |error| may_be_excluded(error, hazards)).await {
+            Ok((rows, true)) => Ok(rows),
+            Ok((rows, false)) => Ok(resumable(rows, hazards, lazy, &pool)),
+            Err(_) => lazy.await,
+        }
     };
     stream::once(first).try_flatten().boxed()
+}
+
+/// Goes on with the remaining rows of `lazy` after an error that might be excluded.
+fn resumable(rows: RowStream, hazards: PlanHazards, lazy: LazyStart, pool: &Arc<dyn MemoryPool>) -> RowStream {
+    let reserve = Some((SentRows::new(reservation(pool)), lazy));
+    let batches = stream::try_unfold((rows, reserve), move |(mut rows, mut reserve)| async move {
+        loop {
+            let error = match rows.next().await {
+                None => return Ok(None),
+                Some(Ok(batch)) => {
+                    reserve.take_if(|(sent, _)| sent.note(&batch).is_err());
+                    return Ok(Some((batch, (rows, reserve))));
+                }
+                Some(Err(error)) => error,
+            };
+            let Some((sent, lazy)) = reserve.take().filter(|_| may_be_excluded(&error, hazards)) else {
+                return Err(error);
+            };
+            drop(rows);
+            let Ok(all) = lazy.await else { return Err(error) };
+            rows = sent.skip(all).await?.ok_or(error)?;
+        }
+    });
+    batches.boxed()
+}
+
+/// Such memory is optional, and must leave the pool's last quarter to the operators that cannot spill.
+fn reservation(pool: &Arc<dyn MemoryPool>) -> MemoryReservation {
+    MemoryConsumer::new("first rows").with_can_spill(true).register(pool)
 }
 
 fn is_speculative(hazards: PlanHazards) -> bool {
@@ -105,23 +159,25 @@ fn may_be_excluded(error: &SqlError, hazards: PlanHazards) -> bool {
         && (hazards.is_speculative || hazards.may_overflow && OVERFLOWS.contains(&error.sqlstate.as_str()))
 }
 
-/// Reads at least one batch. An error that passes `is_retried` takes the held rows with it.
+/// Reads at least one batch, and also returns whether all rows are held.
+/// An error that passes `is_retried` takes the held rows with it.
 async fn hold_first_rows(
-    rows: RowStream,
+    mut rows: RowStream,
     bytes_max: usize,
+    pool: &Arc<dyn MemoryPool>,
     is_retried: impl Fn(&SqlError) -> bool,
-) -> Result<RowStream, SqlError> {
-    let (mut rows, mut held, mut bytes) = (rows.fuse(), Vec::new(), 0);
-    while let Some(next) = rows.next().await {
+) -> Result<(RowStream, bool), SqlError> {
+    let (mut held, mut bytes, mut memory) = (Vec::new(), 0, None);
+    let mut is_whole = true;
+    while is_whole && let Some(next) = rows.next().await {
         match &next {
             Err(error) if is_retried(error) => return Err(error.clone()),
             Ok(batch) if bytes_max > 0 => bytes += size_of_val(batch) + batch_bytes(batch),
             _ => bytes = bytes_max,
         }
         held.push(next);
-        if bytes >= bytes_max {
-            break;
-        }
+        is_whole = bytes < bytes_max
+            && (bytes < HELD_BYTES_MAX || memory.get_or_insert_with(|| reservation(pool)).try_resize(bytes).is_ok());
     }
-    Ok(stream::iter(held).chain(rows).boxed())
+    Ok((after_held(held, memory, if is_whole { stream::empty().boxed() } else { rows }), is_whole))
 }

@@ -16,7 +16,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::supervision::{Limits, block_on};
-use meridian_planner_binder::tree::CorrelatedLock;
+use meridian_planner_binder::tree::InlineLock;
 use meridian_planner_logical::subplan::SubplanRunner;
 use meridian_planner_physical::joins::{Options, prepare};
 use meridian_planner_physical::table::survey_tables;
@@ -72,14 +72,14 @@ impl SubplanRunner for SessionHost {
         self.expects_writes.store(true, Ordering::Relaxed);
     }
 
-    fn lock_row(&self, lock: &CorrelatedLock, row: RecordBatch) -> Result<bool, SqlError> {
+    fn lock_row(&self, lock: &InlineLock, row: RecordBatch) -> Result<bool, SqlError> {
         let caller = self.caller().clone();
         let misplaced = || SqlError::unsupported("FOR UPDATE of a correlated subquery is not supported in this clause");
         let borrower = caller.borrower.upgrade().ok_or_else(misplaced)?;
         let mut is_locked = false;
         self.block_on(Box::pin(async {
             let mut session = borrower.lock().await;
-            is_locked = session.as_mut().ok_or_else(canceled)?.dml().lock_correlated(lock, row, &caller.cancel).await?;
+            is_locked = session.as_mut().ok_or_else(canceled)?.dml().lock_inline(lock, row, &caller.cancel).await?;
             Ok::<_, SqlError>(())
         }))?;
         Ok(is_locked)

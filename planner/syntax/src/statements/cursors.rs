@@ -3,6 +3,7 @@
 use meridian_planner_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 
+use super::writes::has_write;
 use crate::parse::parse_query_statement;
 use crate::statement::{Declare, Direction, Query, Statement};
 use crate::tokens::Cursor;
@@ -39,10 +40,13 @@ pub(crate) fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     match parse_query_statement(cursor)? {
         Statement::Query(query) => Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into())),
-        Statement::LockingQuery(_) if holds || scrolls => {
-            Err(SqlError::unsupported("a cursor with FOR UPDATE cannot have SCROLL or WITH HOLD"))
-        }
-        Statement::LockingQuery(ref locking) if let sqlparser::ast::Statement::Query(tree) = locking.tree()? => {
+        Statement::LockingQuery(ref locking) | Statement::Steps(ref locking)
+            if let sqlparser::ast::Statement::Query(tree) = locking.tree()?
+                && !has_write(tree) =>
+        {
+            if (holds || scrolls) && !tree.locks.is_empty() {
+                return Err(SqlError::unsupported("a cursor with FOR UPDATE cannot have SCROLL or WITH HOLD"));
+            }
             let query = Query::of_tree(tree.clone().into());
             Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()))
         }

@@ -85,5 +85,3 @@ SELECT top, top + 1 FROM (SELECT DISTINCT top FROM (VALUES (1)) v (top)) s;
 --> error 0A000
 --! SELECT ROW(1) *< ROW(2);
 --> error 0A000
---! SELECT (SELECT grouping(x)) FROM (VALUES (1)) v (x) GROUP BY x;
---> error 0A000
