@@ -10,6 +10,8 @@ use crate::spellings::{is, keyword};
 
 /// The first item of GROUP BY DISTINCT.
 pub const DISTINCT_SETS: &str = "meridian.distinct";
+/// The relation of a SELECT that has neither a list nor FROM, and its column.
+const SINGLE_ROW: &str = "meridian.row";
 /// The start of the last sort key of a window with EXCLUDE. The clause's words follow.
 const EXCLUDE: &str = "meridian.exclude ";
 
@@ -61,6 +63,7 @@ pub(crate) fn respelled_queries(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWith
             [BETWEEN | AND | Keyword::RANGE | Keyword::ROWS | Keyword::GROUPS, ..] => wrap_offset(&mut tokens, at + 1),
             [Keyword::TABLESAMPLE, ..] if is(&tokens, at + 2, &Token::LParen) => end_sample(&mut tokens, at + 2),
             [Keyword::FETCH, Keyword::FIRST | Keyword::NEXT, _] => named_count_to_limit(&mut tokens, at),
+            [Keyword::SELECT, ..] if lacks_list_and_from(&tokens, at) => insert_single_row(&mut tokens, at + 1),
             [GROUPING, SETS, _] => flatten_sets(&mut tokens, at + 2),
             [GROUP, BY, DISTINCT] => replace(&mut tokens, at + 2..at + 3, [mark(DISTINCT_SETS), Token::Comma]),
             [GROUP, BY, ALL] if begins_item(&tokens, at + 3) => drop(tokens.remove(at + 2)),
@@ -71,6 +74,33 @@ pub(crate) fn respelled_queries(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWith
         at += 1;
     }
     tokens
+}
+
+/// The word SELECT may also be a label, and released versions take columns and variables with names such as `offset`.
+fn lacks_list_and_from(tokens: &[TokenWithSpan], select: usize) -> bool {
+    use Keyword as K;
+    let is_empty = match words(tokens, select + 1) {
+        [K::WHERE | K::HAVING, ..] | [K::GROUP | K::ORDER, K::BY, _] | [K::FETCH, K::FIRST | K::NEXT, _] => true,
+        [K::LIMIT | K::OFFSET, K::IS | K::IN | K::NOT | K::BETWEEN | K::AS | K::AND | K::OR, _] => false,
+        [K::LIMIT | K::OFFSET, ..] => tokens.get(select + 2).is_some_and(|count| {
+            matches!(count.token, Token::Number(..) | Token::Placeholder(_) | Token::Word(_) | Token::LParen)
+        }),
+        _ => is(tokens, select + 1, &Token::RParen),
+    };
+    let word = |at: usize| keyword(&tokens[at]);
+    let in_branch = |places: Vec<usize>| {
+        places.into_iter().take_while(move |at| !matches!(word(*at), K::UNION | K::INTERSECT | K::EXCEPT))
+    };
+    is_empty
+        && !in_branch(outermost(tokens, (0..select).rev(), true)).any(|at| matches!(word(at), K::SELECT | K::RETURNING))
+        && !in_branch(level_from(tokens, select + 1)).any(|at| word(at) == K::FROM && word(at - 1) != K::DISTINCT)
+}
+
+/// sqlparser takes an empty select list only before FROM.
+fn insert_single_row(tokens: &mut Vec<TokenWithSpan>, at: usize) {
+    let [from, select, value, named] = ["FROM", "SELECT", "TRUE", "AS"].map(Token::make_keyword);
+    let clause = [from, Token::LParen, select, value, named, mark(SINGLE_ROW), Token::RParen, mark(SINGLE_ROW)];
+    replace(tokens, at..at, clause);
 }
 
 /// Puts `WHERE true` between TABLESAMPLE and the query's OFFSET, which sqlparser would take for a part of the sample.
