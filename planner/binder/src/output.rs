@@ -82,6 +82,14 @@ impl OutputQuery {
         calls(&self.query, test)
     }
 
+    /// Whether a subquery in an expression may lock rows as the plan runs. Such a lock makes it volatile.
+    #[must_use]
+    pub fn may_lock_in_subquery(&self) -> bool {
+        self.query.any(
+            &mut |part, _| matches!(&part.node, Node::Subquery(_, query) if query.volatility >= Volatility::Volatile),
+        )
+    }
+
     #[must_use]
     pub fn calls_routine(&self) -> bool {
         self.calls(&|function| matches!(function.implementation, Implementation::Routine(_)))

@@ -21,8 +21,10 @@ use crate::{Result, deeper};
 #[derive(Clone, Default)]
 struct RowDemand {
     extent: ReadExtent,
-    /// Whether the query stands in a branch, or has got a term that must not be computed ahead of the reader.
+    /// Whether the query stands in a branch.
     is_deferred: bool,
+    /// Whether the query itself has got a term that must not be computed ahead of the reader.
+    has_computed_term: bool,
     /// Whether the reader's plan runs the query at most once, and can take locks.
     may_inline: bool,
 }
@@ -140,7 +142,7 @@ impl<'a> LockPlacement<'a> {
             deeper(|| self.visit_shared(&mut cte.query, first_term));
         }
         for value in children(query).0 {
-            self.visit_value(value, demand.is_deferred, demand.may_inline);
+            self.visit_value(value, demand.is_deferred || demand.has_computed_term, demand.may_inline);
         }
         if self.inlined_count > inlined_before {
             query.volatility = query.volatility.max(self.volatility);
@@ -152,7 +154,9 @@ impl<'a> LockPlacement<'a> {
         if let Node::Subquery(sublink, query) = &mut value.node {
             let first = ReadExtent::First { offset: None, limit: bigint(1).into() };
             let extent = if *sublink == Sublink::Exists { first } else { ReadExtent::All };
-            deeper(|| self.visit_shared(query, RowDemand { extent, is_deferred, may_inline }));
+            deeper(|| {
+                self.visit_shared(query, RowDemand { extent, is_deferred, may_inline, has_computed_term: false })
+            });
         }
         let has_branches = matches!(value.node, Node::Case(_) | Node::Choice(Choice::Coalesce, _) | Node::Or(_));
         for (position, operand) in operands(&mut value.node).into_iter().enumerate() {
@@ -242,11 +246,11 @@ impl RowDemand {
             ReadExtent::First { .. } if moved.has_rest => ReadExtent::Unknown,
             extent => extent,
         };
-        Self { extent, is_deferred: self.is_deferred || moved.are_computed, ..self }
+        Self { extent, has_computed_term: moved.are_computed, ..self }
     }
 
     fn needs_inlining(&self) -> bool {
-        self.may_inline && (self.is_deferred || matches!(self.extent, ReadExtent::Unknown))
+        self.may_inline && (self.is_deferred || self.has_computed_term || matches!(self.extent, ReadExtent::Unknown))
     }
 }
 

@@ -149,10 +149,15 @@ impl WriteExecutor<'_> {
     }
 
     /// OFFSET and LIMIT of SKIP LOCKED.
-    async fn window(&self, query: &BoundLock, context: &WriteContext<'_>) -> Result<(usize, usize), SqlError> {
+    async fn window(&mut self, query: &BoundLock, context: &WriteContext<'_>) -> Result<(usize, usize), SqlError> {
         let Some(window) = &query.window else { return Ok((0, usize::MAX)) };
         let PlannedQuery { plan, .. } = self.plan_output(window, context).await?;
-        let row = self.session.all_rows(plan, context.cancel).await?;
+        let loan = if window.may_lock_in_subquery() { self.session.lend_transaction() } else { None };
+        let row = self.session.all_rows(plan, context.cancel).await;
+        if let Some(loan) = loan {
+            self.session.reclaim_transaction(loan).await;
+        }
+        let row = row?;
         let number = |index: usize, default: usize, sqlstate: &str, what: &str| {
             let value = row.column(index).as_primitive::<Int64Type>().iter().flatten().next();
             value

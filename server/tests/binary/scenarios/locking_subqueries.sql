@@ -140,3 +140,19 @@ FETCH ALL FROM held;
 CLOSE held;
 DECLARE writing CURSOR WITH HOLD FOR WITH gone AS (DELETE FROM k RETURNING id) SELECT * FROM gone;
 --> error 0A000
+
+-- Locks in the cells of VALUES, and in the LIMIT of SKIP LOCKED.
+CREATE TABLE jobs (id int PRIMARY KEY);
+INSERT INTO jobs SELECT generate_series(1, 9);
+CREATE VIEW next_job AS SELECT id FROM (SELECT * FROM jobs ORDER BY id FOR UPDATE) x WHERE id % 4 = 0 LIMIT 1;
+INSERT INTO t VALUES (1, (SELECT id FROM next_job)), (2, 3) RETURNING *;
+INSERT INTO t VALUES (1, coalesce(NULL, (SELECT id FROM jobs WHERE id = 5 FOR UPDATE))) RETURNING *;
+INSERT INTO t VALUES (1, (SELECT (SELECT id FROM jobs WHERE id = i FOR UPDATE) FROM generate_series(2, 2) i)) RETURNING *;
+SELECT id FROM jobs ORDER BY id LIMIT (SELECT id FROM next_job) FOR UPDATE SKIP LOCKED;
+
+-- A condition that stays above a LIMIT spares no lock, so the rows are locked at once.
+CREATE FUNCTION locks_inline(query text) RETURNS bool LANGUAGE plpgsql AS $$DECLARE step text; BEGIN FOR step IN
+  EXECUTE 'EXPLAIN ' || query LOOP IF step LIKE '%lock_row%' THEN RETURN true; END IF; END LOOP; RETURN false; END$$;
+--! SELECT locks_inline('SELECT * FROM next_job')::int;
+--> 1
+SELECT locks_inline('SELECT * FROM (SELECT * FROM jobs ORDER BY id LIMIT 5 FOR UPDATE) x WHERE id % 2 = 0');

@@ -58,14 +58,14 @@ impl WriteExecutor<'_> {
         maker.complete(&columns.collect::<Result<Vec<_>, _>>()?, rows.len())
     }
 
-    /// Like [`Self::compute_cells`], and lets the functions in the cells write.
+    /// Like [`Self::compute_cells`], and lets the cells write and lock rows.
     pub(super) async fn compute_cells_with_writes(
         &mut self,
         groups: &[CellGroup],
         context: &WriteContext<'_>,
     ) -> Result<ComputedCells, SqlError> {
-        let calls_routine = groups.iter().any(|group| group.row.calls_routine());
-        let loan = if calls_routine { self.session.lend_transaction() } else { None };
+        let needs_loan = groups.iter().any(|group| group.row.calls_routine() || group.row.may_lock_in_subquery());
+        let loan = if needs_loan { self.session.lend_transaction() } else { None };
         let computed = self.compute_cells(groups, context).await;
         if let Some(loan) = loan {
             self.session.reclaim_transaction(loan).await;
