@@ -13,7 +13,7 @@ use crate::runner::{Runner, now, set};
 use crate::take::BackupOptions;
 
 /// The least pause after a step is the period divided by this.
-const PAUSE_DIVISOR: u32 = 5;
+const PAUSE_DIVISOR: u32 = 20;
 /// Pause after a failed backup.
 const BACKUP_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
@@ -43,7 +43,7 @@ impl Runner {
             if let Some(error) = failure {
                 self.note_failure(&error).await;
             }
-            let pause = period.saturating_sub(started.elapsed()).max(period / PAUSE_DIVISOR);
+            let pause = pause_after(started.elapsed(), period);
             let has_changed = async { views.wait_for(|view| own_period(view) != Some(period)).await.is_ok() };
             // The timeout is the usual end of the pause.
             let _ = timeout(pause, has_changed).await;
@@ -82,5 +82,22 @@ impl Runner {
         if let Err(error) = self.change_catalog(vec![set(ARCHIVE_FAILURES, failures)]).await {
             debug!(%error, "a failure of the archive is not noted");
         }
+    }
+}
+
+/// The next step should end one period after this one's cut, if it takes as long. Under a heavy load steps then follow
+/// closely, and find their rows still in memory.
+fn pause_after(step: Duration, period: Duration) -> Duration {
+    period.saturating_sub(2 * step).max(period / PAUSE_DIVISOR)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_steps_begin_earlier_but_never_at_once() {
+        let pause_ms = |step_ms| pause_after(Duration::from_millis(step_ms), Duration::from_secs(5)).as_millis();
+        assert_eq!([0, 2000, 9000].map(pause_ms), [5000, 1000, 250]);
     }
 }
