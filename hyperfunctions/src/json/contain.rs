@@ -6,6 +6,7 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
+use super::get::member;
 use super::value::{Json, Quoted, find_key, parse};
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
 
@@ -23,21 +24,30 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     ])
 }
 
-fn each(columns: &[ArrayRef], one: impl Fn(Json, usize) -> Result<bool>) -> Result<ArrayRef> {
+fn each(columns: &[ArrayRef], mut one: impl FnMut(&str, usize) -> Result<bool>) -> Result<ArrayRef> {
     let texts = texts_of(&columns[0]);
-    let value = |row: usize| all_valid(columns, row).then(|| one(parse(texts.value(row))?, row)).transpose();
+    let value = |row: usize| all_valid(columns, row).then(|| one(texts.value(row), row)).transpose();
     Ok(Arc::new((0..texts.len()).map(value).collect::<Result<BooleanArray>>()?))
 }
 
 fn contain(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let parts = texts_of(&columns[1]);
+    let (parts, mut parsed) = (texts_of(&columns[1]), ("null", Json::Null));
     each(columns, |whole, row| {
-        let part = parse(parts.value(row))?;
-        Ok(match (&whole, &part) {
+        if parsed.0 != parts.value(row) {
+            parsed = (parts.value(row), parse(parts.value(row))?);
+        }
+        // Most documents fail at the first wanted member, and need no tree.
+        if let Json::Object(wanted) = &parsed.1
+            && let Some((key, wanted)) = wanted.first()
+            && !member(whole, &key.text()).map(parse).transpose()?.is_some_and(|found| contains(&found, wanted))
+        {
+            return Ok(false);
+        }
+        Ok(match (&parse(whole)?, &parsed.1) {
             // At the top level, an array contains a single value like an array of just that value. This does not apply
             // to nested arrays.
             (Json::Array(elements), part) if part.is_scalar() => elements.iter().any(|one| one.equals_scalar(part)),
-            _ => contains(&whole, &part),
+            (whole, part) => contains(whole, part),
         })
     })
 }
@@ -67,13 +77,16 @@ fn has(value: &Json, key: &str) -> bool {
 
 fn exist(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let keys = texts_of(&columns[1]);
-    each(columns, |value, row| Ok(has(&value, keys.value(row))))
+    each(columns, |value, row| {
+        let key = keys.value(row);
+        Ok(if value.starts_with('{') { member(value, key).is_some() } else { has(&parse(value)?, key) })
+    })
 }
 
 fn exist_among(columns: &[ArrayRef], all: bool) -> Result<ArrayRef> {
     let lists = columns[1].as_list::<i32>();
     each(columns, |value, row| {
-        let keys = lists.value(row);
+        let (value, keys) = (parse(value)?, lists.value(row));
         let mut found = texts_of(&keys).iter().flatten().map(|key| has(&value, key));
         Ok(if all { found.all(|found| found) } else { found.any(|found| found) })
     })

@@ -3,6 +3,7 @@
 //!
 //! Values are found as slices of the text. Reading one member therefore does not build a tree of all the others.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListBuilder, StringArray, StringBuilder};
@@ -11,19 +12,19 @@ use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
-use super::value::{Json, Quoted, parse};
+use super::value::{Json, Quoted, parse, unquoted};
 use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{BigInt, Integer, Jsonb, Jsonbs, Text, Texts};
     static GET: &[Form] = &[
-        Form::new(&[Jsonb, Text], Jsonb, |columns| found(columns, as_is, by_key)).total(),
+        Form::new(&[Jsonb, Text], Jsonb, |columns| members_by_key(columns, as_is)).total(),
         Form::new(&[Jsonb, BigInt], Jsonb, |columns| found(columns, as_is, by_index)).total(),
         Form::new(&[Jsonb, Texts], Jsonb, |columns| found(columns, as_is, by_path)).total(),
     ];
     static GET_TEXT: &[Form] = &[
-        Form::new(&[Jsonb, Text], Text, |columns| found(columns, text_of, by_key)).total(),
+        Form::new(&[Jsonb, Text], Text, |columns| members_by_key(columns, text_of)).total(),
         Form::new(&[Jsonb, BigInt], Text, |columns| found(columns, text_of, by_index)).total(),
         Form::new(&[Jsonb, Texts], Text, |columns| found(columns, text_of, by_path)).total(),
     ];
@@ -53,18 +54,18 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 /// Formats a value that was found; `None` for NULL.
-type Show = fn(&str) -> Option<String>;
+type Show = fn(&str) -> Option<Cow<'_, str>>;
 
-fn as_is(value: &str) -> Option<String> {
-    Some(value.to_owned())
+fn as_is(value: &str) -> Option<Cow<'_, str>> {
+    Some(value.into())
 }
 
 /// A string without its quotes, or any other value as text. JSON's null gives NULL.
-fn text_of(value: &str) -> Option<String> {
+fn text_of(value: &str) -> Option<Cow<'_, str>> {
     match value.as_bytes().first()? {
-        b'"' => Some(Quoted(value.into()).text().into_owned()),
+        b'"' => Some(unquoted(value)),
         _ if value == "null" => None,
-        _ => Some(value.to_owned()),
+        _ => Some(value.into()),
     }
 }
 
@@ -80,8 +81,9 @@ fn found(
     Ok(Arc::new((0..texts.len()).map(one).collect::<StringArray>()))
 }
 
-fn by_key<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
-    member(text, texts_of(&places[0]).value(row))
+fn members_by_key(columns: &[ArrayRef], show: Show) -> Result<ArrayRef> {
+    let rows = texts_of(&columns[0]).iter().zip(texts_of(&columns[1]));
+    Ok(Arc::new(rows.map(|(text, key)| show(member(text?, key?)?)).collect::<StringArray>()))
 }
 
 fn by_index<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
@@ -102,15 +104,37 @@ fn step_into<'a>(text: &'a str, step: &str) -> Option<&'a str> {
 }
 
 /// The value of a key in an object.
-fn member<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    let inside = text.strip_prefix('{')?.strip_suffix('}')?;
-    let key = Quoted::new(key);
-    pieces(inside).find_map(|member| value_of(member, &key.0))
+pub(super) fn member<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    let is_plain = key.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\');
+    let quoted = (!is_plain).then(|| Quoted::new(key));
+    let key = quoted.as_ref().map_or(key, |quoted| &quoted.0[1..quoted.0.len() - 1]).as_bytes();
+    let (bytes, mut start) = (text.as_bytes(), 1);
+    while bytes.first() == Some(&b'{') && bytes.get(start) == Some(&b'"') {
+        let key_end = closing_quote(bytes, start)?;
+        let value_start = key_end + "\": ".len();
+        let value_end = end_of_value(bytes, value_start)?;
+        if bytes[start + 1..key_end] == *key {
+            return text.get(value_start..value_end);
+        }
+        start = value_end + ", ".len();
+    }
+    None
 }
 
-/// The value in `"key": value`, if the key matches.
-fn value_of<'a>(member: &'a str, key: &str) -> Option<&'a str> {
-    member.strip_prefix(key)?.strip_prefix(": ")
+/// The position of the comma or bracket that ends the value at `place`.
+#[inline(always)]
+fn end_of_value(bytes: &[u8], mut place: usize) -> Option<usize> {
+    let mut depth = 0_usize;
+    loop {
+        match bytes.get(place)? {
+            b'"' => place = closing_quote(bytes, place)?,
+            b',' | b'}' | b']' if depth == 0 => return Some(place),
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth -= 1,
+            _ => {}
+        }
+        place += 1;
+    }
 }
 
 /// An element of an array, counted from 0, or from the end if negative. A single value counts as its own first element.
@@ -152,16 +176,38 @@ pub(super) fn pieces(text: &str) -> impl Iterator<Item = &str> {
 
 /// The position after the string at the start of a text.
 pub(super) fn string_end(text: &str) -> Option<usize> {
-    let bytes = text.as_bytes();
-    let mut place = 1;
+    closing_quote(text.as_bytes(), 0).map(|quote| quote + 1)
+}
+
+#[inline(always)]
+fn closing_quote(bytes: &[u8], opening: usize) -> Option<usize> {
+    let mut place = opening + 1;
     while place < bytes.len() {
+        if let Some(eight) = bytes[place..].first_chunk() {
+            let plain = plain_bytes(u64::from_le_bytes(*eight));
+            place += plain;
+            if plain == eight.len() {
+                continue;
+            }
+        }
         match bytes[place] {
             b'\\' => place += 2,
-            b'"' => return Some(place + 1),
+            b'"' => return Some(place),
             _ => place += 1,
         }
     }
     None
+}
+
+/// The number of bytes in a word before the first quote or backslash. Most strings are too short for a call of memchr.
+fn plain_bytes(word: u64) -> usize {
+    const ONES: u64 = u64::MAX / 255;
+    // The lowest bit of the result lies in the first byte that equals `byte`.
+    let matches = |byte: u8| {
+        let differences = word ^ (ONES * u64::from(byte));
+        differences.wrapping_sub(ONES) & !differences & (ONES << 7)
+    };
+    (matches(b'"') | matches(b'\\')).trailing_zeros() as usize / 8
 }
 
 fn types(columns: &[ArrayRef]) -> Result<ArrayRef> {

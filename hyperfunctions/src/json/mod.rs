@@ -10,6 +10,7 @@ pub(crate) mod value;
 
 pub(crate) mod order;
 
+mod get;
 mod contain;
 mod edit;
 mod path;
@@ -17,7 +18,6 @@ mod assign;
 mod paths;
 
 mod build;
-mod get;
 mod pretty;
 mod verbatim;
 

@@ -47,7 +47,7 @@ impl<'a> Quoted<'a> {
 }
 
 /// Removes quotes and escapes.
-fn unquoted(quoted: &str) -> Cow<'_, str> {
+pub(super) fn unquoted(quoted: &str) -> Cow<'_, str> {
     let inside = quoted.get(1..quoted.len().saturating_sub(1)).unwrap_or_default();
     if !inside.contains('\\') {
         return Cow::Borrowed(inside);

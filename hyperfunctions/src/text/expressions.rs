@@ -25,7 +25,6 @@ const PATTERN_BYTES_MAX: usize = 10 << 20;
 /// Most levels of a pattern in the crate's syntax, which has up to four for each level of a [`Tree`].
 const LEVELS_MAX: u32 = 4 * tree::DEPTH_MAX as u32;
 
-#[derive(Clone)]
 pub(crate) enum Regex {
     /// The crate's match is PostgreSQL's.
     Plain(regex::Regex),
@@ -135,6 +134,9 @@ fn of_crate(pattern: &str, options: Options) -> Result<regex::Regex> {
 }
 
 fn crate_spans(regex: &regex::Regex, text: &str, start: usize) -> Option<Vec<Option<Range<usize>>>> {
+    if regex.captures_len() == 1 {
+        return Some(vec![Some(regex.find_at(text, start)?.range())]);
+    }
     Some(regex.captures_at(text, start)?.iter().map(|group| group.map(|group| group.range())).collect())
 }
 

@@ -1,6 +1,7 @@
 //! The flags of regular expressions, and `regexp_like`, `regexp_replace` and `regexp_split_to_array`
 //! (<https://www.postgresql.org/docs/15/functions-matching.html>).
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, ListBuilder, StringArray, StringBuilder};
@@ -28,11 +29,10 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     of_forms(&[("regexp_like", LIKE), ("regexp_replace", REPLACE), ("regexp_split_to_array", SPLIT)])
 }
 
-/// Cache for the last compiled pattern, with its text and flags.
+/// Cache for the last compiled pattern, with its text and flags. A copy of a pattern would lose its lazy automaton.
 #[derive(Default)]
-pub(crate) struct Compiled(Option<(String, String, Pattern)>);
+pub(crate) struct Compiled(Option<(String, String, Rc<Pattern>)>);
 
-#[derive(Clone)]
 pub(crate) struct Pattern {
     pub regex: Regex,
     /// Flag `g`: all matches, not only the first.
@@ -42,10 +42,10 @@ pub(crate) struct Pattern {
 impl Compiled {
     /// Returns the compiled pattern. Patterns are usually constants, so one that is the same as in the previous row is
     /// not compiled again.
-    pub(crate) fn get(&mut self, pattern: &str, flags: &str) -> Result<&Pattern> {
+    pub(crate) fn get(&mut self, pattern: &str, flags: &str) -> Result<&Rc<Pattern>> {
         let is_same = self.0.as_ref().is_some_and(|(text, known, _)| text == pattern && known == flags);
         if !is_same {
-            self.0 = Some((pattern.to_owned(), flags.to_owned(), compile(pattern, flags)?));
+            self.0 = Some((pattern.to_owned(), flags.to_owned(), Rc::new(compile(pattern, flags)?)));
         }
         match &self.0 {
             Some((_, _, pattern)) => Ok(pattern),
@@ -124,7 +124,7 @@ struct Replaced<'a> {
 
 impl Replaced<'_> {
     /// The pattern of a row. `flags`: the column with the flags.
-    fn pattern(&mut self, row: usize, flags: usize) -> Result<Pattern> {
+    fn pattern(&mut self, row: usize, flags: usize) -> Result<Rc<Pattern>> {
         let pattern = texts_of(&self.columns[1]).value(row);
         self.compiled.get(pattern, flags_of(self.columns, flags, row)).cloned()
     }
