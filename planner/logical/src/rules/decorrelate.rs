@@ -9,6 +9,7 @@
 mod scope;
 mod early_filters;
 mod outer_rows;
+pub(crate) mod unread_columns;
 mod as_of;
 mod nearest;
 mod early_limits;

@@ -26,6 +26,7 @@ use meridian_planner_base::supervision::{checkpoint, interruptible};
 
 use super::bare_columns::BareColumns;
 use super::decorrelate::IdleLaterals;
+use super::decorrelate::unread_columns::UnreadOuterColumns;
 use super::dependencies::guard_of;
 use super::empty_batches::SkipEmptyBatches;
 use super::group_conditions::FilterPushDown;
@@ -65,6 +66,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
         rules.push(ours.iter().find(|own| own.name() == rule.name()).map_or(rule, Arc::clone));
         rules.extend(pushes_filters.then(|| Arc::new(BareColumns) as Rule));
     }
+    rules.push(Arc::new(UnreadOuterColumns));
     rules.into_iter().map(|rule| Arc::new(Checked(rule)) as Rule).collect()
 }
 

@@ -43,7 +43,7 @@ pub(super) struct OuterRows<'a> {
     guard: Option<Expr>,
 }
 
-const NAME: &str = "outer rows";
+pub(super) const NAME: &str = "outer rows";
 
 impl<'a> OuterRows<'a> {
     /// `columns` are all outer columns that the subqueries name. A volatile subquery runs again for equal values.
