@@ -27,6 +27,8 @@ const COLUMNS_MAX: usize = 16;
 const SET_COLUMNS_MAX: usize = 3;
 /// Sets of one size that are counted over the whole chunk.
 const SETS_MAX: usize = 3;
+/// Ties from which their number tells chance from a key: half as many would lie 2.5 standard deviations away.
+const CHANCE_TIES_MIN: usize = 25;
 /// Hashes that a count of series keeps. Its error is then 3 %.
 const SKETCH_HASHES: usize = 1024;
 /// Rows that are hashed without a pause.
@@ -183,20 +185,34 @@ impl<'a> SeriesSample<'a> {
         self.columns.iter().enumerate().filter(move |(bit, _)| set >> bit & 1 == 1).map(|(_, column)| column)
     }
 
+    /// Any column with many values tells most rows apart by chance. Those of a series do so far better with their own
+    /// times than with shuffled ones.
     async fn tells_apart(&self, set: u32, times: &[u64]) -> bool {
+        let Some(ties) = self.ties(set, times, times.len() / 100).await else { return false };
+        // Within one round of very many series, only rows that were sent twice can tie, whatever their times.
+        if ties < CHANCE_TIES_MIN || self.ties(set, &vec![0; times.len()], 2 * ties).await.is_some() {
+            return true;
+        }
+        let mut shuffled = times.to_vec();
+        (0..times.len()).for_each(|row| shuffled.swap(row, xxh3_64(&row.to_le_bytes()) as usize % (row + 1)));
+        self.ties(set, &shuffled, 2 * ties).await.is_none()
+    }
+
+    /// The rows that equal an earlier one in the set and the time; `None` if they are more than `ties_max`.
+    async fn ties(&self, set: u32, times: &[u64], ties_max: usize) -> Option<usize> {
         let (members, mut seen): (Vec<_>, HashSet<u64, Prehashed>) = (self.members(set).collect(), HashSet::default());
         for (row, time) in times.iter().enumerate() {
             seen.insert(
                 members.iter().fold(xxh3_64(&time.to_le_bytes()), |all, column| combined(all, column.hashes[row])),
             );
-            if row + 1 - seen.len() > times.len() / 100 {
-                return false;
+            if row + 1 - seen.len() > ties_max {
+                return None;
             }
             if row % STEP_ROWS == 0 {
                 breathe().await;
             }
         }
-        true
+        Some(times.len() - seen.len())
     }
 
     async fn encoded_bytes(&self, order: Vec<u32>) -> Result<usize, EngineError> {
