@@ -23,9 +23,9 @@ use super::pieces::{PieceColumn, Pieces, sum_type};
 /// wider ones.
 pub const WIDTHS_US: [i64; 6] = [60_000_000, 300_000_000, 900_000_000, 3_600_000_000, 21_600_000_000, 86_400_000_000];
 /// Least number of rows that pieces have on average. A metric's statistics take 6 to 10 bytes a piece, its rows 0.3 to
-/// 1 byte each, so that statistics are a tenth of the file at most. With a row every 10 seconds pieces are an hour
-/// long.
-const PIECE_ROWS_MIN: usize = 120;
+/// 1 byte each, so that statistics are about a tenth of the file. With a row every 10 to 30 seconds pieces are an
+/// hour long, although a segment begins and ends within hours.
+const PIECE_ROWS_MIN: usize = 96;
 
 /// The least number with more digits than a numeric can have.
 const DECIMAL_LIMIT: u128 = 10u128.pow(DECIMAL128_MAX_PRECISION as u32);

@@ -164,7 +164,7 @@ fn random_pieces_say_what_their_rows_do() {
             let times = rows.column(1).as_primitive::<TimestampMicrosecondType>().values();
             let Some(pieces) = block_on(reader.pieces(group)).unwrap() else { continue };
             groups += 1;
-            assert!(pieces.len() * 100 <= rows.num_rows(), "too many pieces");
+            assert!(pieces.len() * 96 <= rows.num_rows(), "too many pieces");
             check_pieces(&pieces, rows.column(0).as_string::<i32>(), times);
             let known = block_on(reader.piece_columns(group, &table.columns)).unwrap();
             let reads = disk.reads.get();
