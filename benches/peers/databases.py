@@ -93,7 +93,7 @@ class Meridian(Database):
 
     def load(self, suite: Suite) -> None:
         self.connection.execute("SET statement_timeout = 0")
-        for statement in [*suite.tables().values(), *suite.statements("hypertables.sql")]:
+        for statement in [*suite.tables().values(), *suite.statements(suite.layout)]:
             self.connection.execute(statement)
         # An index that is created after the load would still be built during the queries.
         for index in self.indexes:

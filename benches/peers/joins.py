@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Puts the fleet queries or TPC-H to Meridian, DuckDB and ClickHouse, compares their answers, and prints their times.
+"""Puts a suite of queries to Meridian, DuckDB and ClickHouse, compares their answers, and prints their times.
 
     python3 benches/peers/joins.py fleet --scale 1 --queries as-of,jumps --peers duckdb
     python3 benches/peers/joins.py fleet --queries find-trace --index 'readings(trace)'
@@ -76,10 +76,11 @@ def main() -> None:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
-    add("suite", choices=["fleet", "tpch"])
+    add("suite", choices=["fleet", "logs", "tpch"])
+    add("--space-key", action="store_true", help="partition TPC-H's hypertables by the order's key, too")
     add("--binary", type=pathlib.Path, default=environment.RELEASE / "meridian")
     add("--bench", type=pathlib.Path, default=environment.RELEASE / "bench", help="prints TPC-H's queries, once")
-    add("--scale", type=float, default=1, help="1: 5.8 M readings, or 6 M line items")
+    add("--scale", type=float, default=1, help="1: 5.8 M readings, 1 M logs, or 6 M line items")
     add("--queries", help="names with commas between them (all)")
     add("--peers", default="duckdb,clickhouse", help="names with commas between them, or none")
     add("--folder", type=pathlib.Path, default=environment.ROOT / "target" / "joins", help="keeps the loaded data")
@@ -94,6 +95,8 @@ def parse_arguments() -> argparse.Namespace:
     arguments = parser.parse_args()
     if arguments.scale <= 0 or arguments.runs < 1:
         parser.error("--scale and --runs must be above 0")
+    if arguments.space_key and arguments.suite != "tpch":
+        parser.error("--space-key is for tpch")
     return arguments
 
 
@@ -102,8 +105,12 @@ def chosen_suite(arguments: argparse.Namespace) -> Suite:
     folder.mkdir(parents=True, exist_ok=True)
     if arguments.suite == "fleet":
         suite = suites.fleet(arguments.scale, folder)
+    elif arguments.suite == "logs":
+        suite = suites.logs(arguments.scale, folder)
     else:
         suite = suites.tpch(arguments.scale, folder, arguments.bench)
+    if arguments.space_key:
+        suite.layout = "keyed.sql"
     if arguments.queries:
         names = arguments.queries.split(",")
         if unknown := set(names) - suite.queries.keys():
@@ -117,7 +124,8 @@ def ask_all(name: str, suite: Suite, arguments: argparse.Namespace) -> dict[str,
     node_options, indexes = shlex.split(arguments.node_options), arguments.index if name == "meridian" else []
     options = Options(arguments.binary.resolve(), node_options, arguments.set, arguments.timeout, indexes)
     # Indexed tables have a folder of their own: the filters of a dropped index would stay in the files.
-    folder = suite.folder / "-".join([name, *re.findall(r"\w+", " ".join(indexes))])
+    layout = ["keyed"] if arguments.space_key and name == "meridian" else []
+    folder = suite.folder / "-".join([name, *layout, *re.findall(r"\w+", " ".join(indexes))])
     if not (folder / "loaded").exists() or (arguments.reload and name == "meridian"):
         load(name, suite, folder, options)
     # The database is opened anew after a load, so that the first run measures what the later ones do.

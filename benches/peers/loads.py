@@ -26,7 +26,7 @@ def pod_points(protocol: str, pods: range, rounds: int) -> Iterator[bytes]:
         for pod in pods:
             is_replaced = pod % 5 == 0 and turn > pod // 5 % rounds
             job, node = f"app-{pod % 40}", f"node-{pod // 30}.example"
-            name = f"{job}-{crc32(b'%d %d' % (pod, is_replaced)):08x}-{pod}"
+            name = pod_name(pod, is_replaced)
             values = zip(names, gauges(pod, turn, len(names)), strict=True)
             if protocol == "remote":
                 stamp = b"\x10" + varint(now_ms + 1000 * SCRAPE_S * pods.index(pod) // len(pods))
@@ -36,6 +36,10 @@ def pod_points(protocol: str, pods: range, rounds: int) -> Iterator[bytes]:
                 line = f"points,job={job},metric=%b,node={node},pod={name} value=%.2f {now_ms}\n"
                 template = (line if protocol == "lines" else f"{now},%b,{job},{node},{name},%.2f\n").encode()
                 yield from (template % pair for pair in values)
+
+
+def pod_name(pod: int, is_replaced: bool) -> str:
+    return f"app-{pod % 40}-{crc32(b'%d %d' % (pod, is_replaced)):08x}-{pod}"
 
 
 def readings(protocol: str, devices: range, ticks: int, metrics: int) -> Iterator[bytes]:

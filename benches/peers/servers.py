@@ -1,4 +1,4 @@
-"""The servers of writes.py and files.py, on loopback. A server's cost is the processor time of all its processes."""
+"""The servers of the benchmarks, on loopback. A server's cost is the processor time of all its processes."""
 
 # The environment of the linter lacks the peers.
 # mypy: disable-error-code="import-not-found, import-untyped"
@@ -81,6 +81,10 @@ class Server(abc.ABC):
         before = sum(self.cpu_seconds())
         work(*arguments)
         return sum(self.cpu_seconds()) - before
+
+    def wait_until_idle(self) -> None:
+        """Waits for flushes and merges: until the nodes take less than a tenth of a core."""
+        self.wait_for(lambda: self.cost(time.sleep, 0.3) < 0.03)
 
     def get(self, path: str, listener: str, node: int = 0) -> str:
         with contextlib.closing(http.client.HTTPConnection(HOST, self.port(listener, node))) as connection:

@@ -1,4 +1,4 @@
-"""The two suites of joins.py: their tables, their rows as CSV files, and their queries in each database's words."""
+"""The suites of joins.py: their tables, their rows as CSV files, and their queries in each database's words."""
 
 # The environment of the linter lacks the peers.
 # mypy: disable-error-code="import-not-found, import-untyped"
@@ -54,6 +54,8 @@ class Suite:
     queries: dict[str, str]
     # For each peer, the queries that it gets in other words.
     variants: dict[str, dict[str, str]]
+    # The file that makes the hypertables.
+    layout: str = "hypertables.sql"
 
     def statements(self, file: str) -> list[str]:
         text = re.sub(r"(?m)^--.*$", "", (HERE / self.name / file).read_text())
@@ -72,23 +74,27 @@ class Suite:
         if not folder.exists():
             unfinished = self.folder / "csv.unfinished"
             unfinished.mkdir(exist_ok=True)
-            (write_fleet if self.name == "fleet" else write_tpch)(self, unfinished)
+            (write_tpch if self.name == "tpch" else write_views)(self, unfinished)
             unfinished.rename(folder)
         return folder / f"{table}.csv"
 
 
 def fleet(scale: float, folder: pathlib.Path) -> Suite:
     orders = {"readings": "device, time", "alarms": "device, time", "samples": "name, time"}
-    variants = {peer: named_queries(f"{peer}.sql") for peer in ("duckdb", "clickhouse")}
-    return Suite("fleet", scale, folder, orders, named_queries("queries.sql"), variants)
+    variants = {peer: named_queries(f"fleet/{peer}.sql") for peer in ("duckdb", "clickhouse")}
+    return Suite("fleet", scale, folder, orders, named_queries("fleet/queries.sql"), variants)
+
+
+def logs(scale: float, folder: pathlib.Path) -> Suite:
+    return Suite("logs", scale, folder, {"logs": "time"}, named_queries("logs/queries.sql"), {})
 
 
 def named_queries(file: str) -> dict[str, str]:
-    _, *parts = (HERE / "fleet" / file).read_text().split("-- name: ")
+    _, *parts = (HERE / file).read_text().split("-- name: ")
     return {name: sql.strip().rstrip(";") for name, _, sql in (part.partition("\n") for part in parts)}
 
 
-def write_fleet(suite: Suite, folder: pathlib.Path) -> None:
+def write_views(suite: Suite, folder: pathlib.Path) -> None:
     import duckdb
 
     with duckdb.connect() as connection:

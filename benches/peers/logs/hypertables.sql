@@ -1,0 +1,2 @@
+SELECT create_hypertable('logs', 'time');
+ALTER TABLE logs SET (timescaledb.compress);
