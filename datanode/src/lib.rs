@@ -43,6 +43,7 @@ mod replication;
 mod renewals;
 mod statement_error;
 mod read_locks;
+mod vectors;
 mod scan_threads;
 mod scan;
 mod seal;

@@ -11,8 +11,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 
-use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
-use arrow::compute::take_record_batch;
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::{DataFusionError, Result as DataFusionResult};
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
@@ -21,10 +20,10 @@ use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::sorts::sort::SortExec;
-use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use futures::StreamExt;
 use futures::future::{BoxFuture, Either, select, try_join_all};
+use meridian_engine::leaf::EncodedRows;
 use meridian_engine::pace::breathe;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::shard::PointFilter;
@@ -34,8 +33,9 @@ use meridian_engine::{
 };
 use meridian_fragment::survey::SurveyExec;
 use meridian_fragment::{
-    Bound, BucketStates, ChunkScanExec, ChunkSource, KeyPredicate, OperatorPool, TopRows, any_of, key_predicate, paced,
-    row_predicates, task_context, top_rows,
+    Bound, BucketStates, ChunkScanExec, ChunkSource, KeyPredicate, OperatorPool, PIECE_BYTES, RowVector, TopRows,
+    VectorStream, any_of, decode_vectors, key_predicate, paced, row_predicates, split_long_rows, task_context,
+    top_rows,
 };
 use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, Slot, TableId, TransactionId, Ts, numeric};
 
@@ -44,6 +44,7 @@ use crate::read_locks::ReadLock;
 use crate::request::ChunkRef;
 use crate::scan_threads::{BusyCore, ROWS_PER_THREAD, ScanThreads};
 use crate::statement_error::refusal_of;
+use crate::vectors::vectors_of;
 
 /// Batches in flight between a leaf and the plan above it: one is read while another is processed.
 const LEAF_BATCHES_MAX: usize = 1;
@@ -52,8 +53,6 @@ pub const RESULT_BATCHES_MAX: usize = 4;
 /// Rows per batch below a top-N. It keeps whole batches for the rows that it wants, up to 20 times as many rows as a
 /// batch has. Small batches bound that memory.
 const TOP_BATCH_ROWS: usize = 1024;
-/// Approximate size of the texts and bytes in one batch between a leaf and the plan above it.
-const PIECE_BYTES: usize = 512 << 10;
 /// Memory that a partial aggregate gets in any case. It suffices for some pieces before the aggregate must emit its
 /// groups early.
 const OPERATOR_BYTES_MIN: usize = 4 * PIECE_BYTES;
@@ -214,9 +213,14 @@ fn start_plan(
     context: Arc<TaskContext>,
 ) -> DataFusionResult<(SendableRecordBatchStream, Option<ScanThreads>)> {
     let stored: u64 = work.chunks.iter().map(|read| shard.stored_rows(read.chunk)).sum();
-    let (plan, threads) =
-        if stored >= 2 * ROWS_PER_THREAD { ScanThreads::split(&work.plan, &context)?.unzip() } else { (None, None) };
-    Ok((meridian_fragment::execute(paced(plan.as_ref().unwrap_or(&work.plan))?, context)?, threads))
+    // Writers lock their rows in the order of the chunks.
+    let keeps_order = work.own.is_some();
+    let (plan, threads) = if stored >= ROWS_PER_THREAD {
+        ScanThreads::split(&work.plan, keeps_order, &context)?.unzip()
+    } else {
+        (None, None)
+    };
+    Ok((meridian_fragment::execute(&paced(plan.as_ref().unwrap_or(&work.plan))?, context)?, threads))
 }
 
 /// Sends all rows except the last few. Returns the number of all rows, and the rows not sent. An aggregate returns all
@@ -316,13 +320,31 @@ struct Open {
     want: meridian_fragment::Want,
     table_schema: SchemaRef,
     schema: SchemaRef,
-    rows: flume::Sender<DataFusionResult<RecordBatch>>,
+    takes_encoded: bool,
+    rows: flume::Sender<DataFusionResult<RowVector>>,
 }
 
 impl ChunkRows {
     fn new(requests: flume::Sender<Request>, plan: &Arc<dyn ExecutionPlan>, slots: Vec<Slot>) -> Self {
         let part = Part { plan: Arc::clone(plan), slots, facts: Mutex::default(), groups: Mutex::default() };
         Self { requests, part: Arc::new(part) }
+    }
+
+    fn request_rows(&self, leaf: &ChunkScanExec, takes_encoded: bool) -> DataFusionResult<VectorStream> {
+        let (rows, receiver) = flume::bounded(LEAF_BATCHES_MAX);
+        let open = Open {
+            table: leaf.table(),
+            part: Arc::clone(&self.part),
+            projection: leaf.projection().to_vec(),
+            bounds: leaf.bounds().to_vec(),
+            want: leaf.want().clone(),
+            table_schema: Arc::clone(leaf.table_schema()),
+            schema: leaf.schema(),
+            takes_encoded,
+            rows,
+        };
+        self.requests.send(Request::Rows(open)).map_err(|_| canceled())?;
+        Ok(Box::pin(receiver.into_stream()))
     }
 }
 
@@ -332,20 +354,11 @@ fn canceled() -> DataFusionError {
 
 impl ChunkSource for ChunkRows {
     fn open(&self, leaf: &ChunkScanExec) -> DataFusionResult<SendableRecordBatchStream> {
-        let (rows, receiver) = flume::bounded(LEAF_BATCHES_MAX);
-        let schema = leaf.schema();
-        let open = Open {
-            table: leaf.table(),
-            part: Arc::clone(&self.part),
-            projection: leaf.projection().to_vec(),
-            bounds: leaf.bounds().to_vec(),
-            want: leaf.want().clone(),
-            table_schema: Arc::clone(leaf.table_schema()),
-            schema: Arc::clone(&schema),
-            rows,
-        };
-        self.requests.send(Request::Rows(open)).map_err(|_| canceled())?;
-        Ok(Box::pin(RecordBatchStreamAdapter::new(schema, receiver.into_stream())))
+        Ok(decode_vectors(self.request_rows(leaf, false)?, leaf.schema()))
+    }
+
+    fn open_vectors(&self, leaf: &ChunkScanExec) -> DataFusionResult<VectorStream> {
+        self.request_rows(leaf, true)
     }
 
     fn facts(&self) -> Option<Vec<ScalarValue>> {
@@ -441,6 +454,11 @@ impl LeafReader<'_> {
                 (Ok(Some(of_chunk)), Some(facts)) => facts.add_all(of_chunk),
                 (Ok(_), _) => {}
                 (Err(Enough), _) => return,
+            }
+        }
+        while let Some(rows) = threads.as_ref().and_then(ScanThreads::take_back) {
+            if self.hand_over_encoded(&open, rows).await.is_err() {
+                return;
             }
         }
         // The plan takes the groups when the rows end, so they must be there before.
@@ -553,19 +571,20 @@ impl LeafReader<'_> {
         if let Some(top) = top {
             stream = stream.for_top(top.column, top.is_descending);
         }
-        if threads.is_some() {
-            stream.return_after_each_read();
+        if open.takes_encoded {
+            stream.defer_decoding();
         }
         let mut counted = ScanStatistics::default();
         while let Some(batch) = stream.next_batch().await {
             self.count(&mut counted, stream.statistics());
-            let rows_scanned = self.statistics.borrow().rows_scanned;
-            if let Some(threads) = &mut threads
-                && let Err(refusal) = threads.feed(&mut stream, rows_scanned).await
-            {
-                self.hand_over(open, Err(refusal)).await?;
-            }
             self.hand_over(open, batch).await?;
+            let encoded = match (stream.take_encoded(), &mut threads) {
+                (Some(rows), Some(threads)) => threads.offer(rows, &stream),
+                (rows, _) => rows,
+            };
+            if let Some(rows) = encoded {
+                self.hand_over_encoded(open, rows).await?;
+            }
             if let Some(top) = top.filter(|_| stream.wants_cutoff()) {
                 stream.set_cutoff(cutoff_of(top).await);
             }
@@ -613,6 +632,16 @@ impl LeafReader<'_> {
         Ok(())
     }
 
+    async fn hand_over_encoded(&self, open: &Open, rows: EncodedRows) -> Result<(), Enough> {
+        for vector in vectors_of(rows) {
+            if self.results.is_disconnected() || open.rows.send_async(Ok(vector)).await.is_err() {
+                return Err(Enough);
+            }
+            breathe().await;
+        }
+        Ok(())
+    }
+
     async fn hand_over(&self, open: &Open, batch: Result<RecordBatch, Refusal>) -> Result<(), Enough> {
         // A plan whose filter rejects all rows sends nothing, so it would not notice that its receiver is gone.
         if self.results.is_disconnected() {
@@ -638,16 +667,8 @@ impl LeafReader<'_> {
                 return Err(Enough);
             }
         };
-        let (rows, piece_rows) = (batch.num_rows(), piece_rows(&batch));
-        if piece_rows >= rows {
-            return open.rows.send_async(Ok(batch)).await.map_err(|_| Enough);
-        }
-        for first in (0..rows).step_by(piece_rows) {
-            // Pieces are copies. A slice would keep the whole batch in memory, and its size would be counted for every
-            // piece.
-            let wanted = UInt32Array::from_iter_values((first..(first + piece_rows).min(rows)).map(|row| row as u32));
-            let piece = take_record_batch(&batch, &wanted).map_err(DataFusionError::from);
-            open.rows.send_async(piece).await.map_err(|_| Enough)?;
+        for piece in split_long_rows(batch) {
+            open.rows.send_async(piece.map(RowVector::Decoded)).await.map_err(|_| Enough)?;
         }
         Ok(())
     }
@@ -664,27 +685,10 @@ fn keeps_top(plan: &Arc<dyn ExecutionPlan>) -> bool {
         || plan.children().into_iter().any(keeps_top)
 }
 
-/// Rows per piece. Rows with long texts are passed on in pieces of about [`PIECE_BYTES`], since an operator counts the
-/// whole buffer of each batch that it keeps.
-fn piece_rows(batch: &RecordBatch) -> usize {
-    let bytes = |column: &ArrayRef| match column.data_type() {
-        DataType::Utf8 => span(column.as_string::<i32>().value_offsets()),
-        DataType::Binary => span(column.as_binary::<i32>().value_offsets()),
-        _ => 0,
-    };
-    let rows = batch.num_rows().max(1);
-    let bytes: usize = batch.columns().iter().map(bytes).sum();
-    if bytes <= PIECE_BYTES { rows } else { (rows * PIECE_BYTES / bytes).max(1) }
-}
-
 /// Size of the rows themselves. Their buffers may belong to a memtable and be shared by many batches.
 fn row_bytes(batch: &RecordBatch) -> usize {
     let bytes = |column: &ArrayRef| column.to_data().get_slice_memory_size().unwrap_or(0);
     batch.columns().iter().map(bytes).sum()
-}
-
-fn span(offsets: &[i32]) -> usize {
-    offsets.last().zip(offsets.first()).map_or(0, |(last, first)| (last - first) as usize)
 }
 
 /// Yields once, so that the plan in the other half of the task can process the batch that it got.
@@ -804,25 +808,4 @@ fn engine_value(value: &ScalarValue) -> Option<Value> {
         ScalarValue::Decimal128(Some(value), _, _) => Value::Decimal(*value),
         _ => return None,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use arrow::array::{Int64Array, StringArray};
-
-    use super::*;
-
-    #[test]
-    fn long_texts_go_on_in_pieces_and_short_ones_as_they_are() {
-        let batch = |text: &str| {
-            let texts: ArrayRef = Arc::new(StringArray::from(vec![text; 8]));
-            let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(0..8));
-            RecordBatch::try_from_iter([("t", texts), ("n", numbers)]).unwrap()
-        };
-        assert_eq!(piece_rows(&batch("short")), 8);
-        assert_eq!(piece_rows(&batch(&"x".repeat(PIECE_BYTES / 2))), 2);
-        assert_eq!(piece_rows(&batch(&"x".repeat(PIECE_BYTES * 2))), 1);
-        // For a slice, only its own bytes count.
-        assert_eq!(piece_rows(&batch(&"x".repeat(PIECE_BYTES / 2)).slice(3, 2)), 2);
-    }
 }

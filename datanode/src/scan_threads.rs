@@ -1,34 +1,38 @@
-//! Threads that decode and aggregate row groups for a long scan, on cores that no other scan uses. The shard still
+//! Threads that decode and process row groups for a long scan, on cores that no other scan uses. The shard still
 //! reads the files and decides which rows are visible, so a thread shares nothing with it but two channels.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use arrow::array::{RecordBatch, RecordBatchOptions};
-use arrow::datatypes::SchemaRef;
-use datafusion::common::{DataFusionError, Result, internal_err};
+use arrow::array::RecordBatch;
+use datafusion::common::{Result, internal_err};
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::executor::block_on_stream;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use meridian_engine::ScanStream;
 use meridian_engine::leaf::EncodedRows;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::shard::Permit;
 use meridian_fragment::{
-    Account, ChunkScanExec, ChunkSource, charged, execute, over_states, partial_aggregate, task_context,
+    Account, ChunkScanExec, ChunkSource, VectorStream, charged, decode_vectors, execute, over_threads, task_context,
+    thread_part,
 };
-use meridian_proto::Refusal;
 use tracing::debug;
 
 use crate::bridge::{STACK_BYTES, core_count, leave_pinned_core};
+use crate::vectors::vectors_of;
 
 /// Rows that a scan reads before each further thread: some milliseconds, beside 100 us for its start. Meanwhile the
 /// query's scans on other shards have begun, and count as busy.
 pub(crate) const ROWS_PER_THREAD: u64 = 128 << 10;
+/// Bytes of a long value that cost as much as a further row.
+const BYTES_PER_ROW: usize = 8;
+/// Batches by which the threads may be ahead of the shard, which takes them only between its own vectors.
+const RESULTS_AHEAD: usize = 4;
 /// Row groups that wait for each thread, so that none runs dry while the shard decodes its own.
 const QUEUED_PER_THREAD: usize = 2;
 
@@ -43,6 +47,8 @@ pub(crate) struct ScanThreads {
     queue: flume::Sender<EncodedRows>,
     /// The memory of each running thread.
     permits: Vec<Permit>,
+    /// Rows that were offered so far, weighted by their size.
+    offered: u64,
 }
 
 /// Counts as a busy core for as long as it lives.
@@ -50,46 +56,53 @@ pub(crate) struct BusyCore(());
 
 #[derive(Clone)]
 struct ScanThread {
-    partial: Plan,
+    part: Plan,
     runtime: Arc<RuntimeEnv>,
     row_groups: flume::Receiver<EncodedRows>,
-    states: flume::Sender<Result<RecordBatch>>,
+    results: flume::Sender<Result<RecordBatch>>,
 }
 
 struct QueuedRows(flume::Receiver<EncodedRows>);
 
 impl ScanThreads {
     /// The plan that the shard runs instead of the fragment, and its threads. `None` if the fragment cannot be split.
-    pub fn split(fragment: &Plan, context: &Arc<TaskContext>) -> Result<Option<(Plan, Self)>> {
-        let Some(partial) = (idle_cores() > 0).then(|| partial_aggregate(fragment)).flatten() else { return Ok(None) };
-        let ((queue, row_groups), (states, returned)) = (flume::unbounded(), flume::bounded(1));
-        let all = stream::select(execute(Arc::clone(&partial), Arc::clone(context))?, returned.into_stream());
-        let plan = over_states(fragment, Box::pin(RecordBatchStreamAdapter::new(partial.schema(), all)))?;
+    pub fn split(fragment: &Plan, keeps_order: bool, context: &Arc<TaskContext>) -> Result<Option<(Plan, Self)>> {
+        let Some(part) = (idle_cores() > 0).then(|| thread_part(fragment, keeps_order)).flatten() else {
+            return Ok(None);
+        };
+        let ((queue, row_groups), (results, returned)) = (flume::unbounded(), flume::bounded(RESULTS_AHEAD));
+        let all = stream::select(execute(&part, Arc::clone(context))?, returned.into_stream());
+        let plan = over_threads(fragment, Box::pin(RecordBatchStreamAdapter::new(part.schema(), all)))?;
         Ok(Some((
             plan,
             Self {
-                thread: ScanThread { partial, runtime: context.runtime_env(), row_groups, states },
+                thread: ScanThread { part, runtime: context.runtime_env(), row_groups, results },
                 queue,
                 permits: Vec::new(),
+                offered: 0,
             },
         )))
     }
 
-    /// Hands row groups of the stream to the threads, unless other scans need their cores.
-    pub async fn feed(&mut self, stream: &mut ScanStream, rows_scanned: u64) -> Result<(), Refusal> {
+    /// Hands a row group to the threads. Returns it if they have enough to do, or other scans need their cores.
+    pub fn offer(&mut self, rows: EncodedRows, stream: &ScanStream) -> Option<EncodedRows> {
+        self.offered += (rows.row_count() * (1 + rows.value_bytes() / BYTES_PER_ROW)) as u64;
         if idle_cores() > 0
-            && rows_scanned / ROWS_PER_THREAD > self.permits.len() as u64
-            && let Some(permit) = stream.reserve_for_thread()
+            && self.offered / ROWS_PER_THREAD > self.permits.len() as u64
+            && let Some(permit) = stream.reserve_for_thread(rows.row_count())
         {
             self.start_thread(permit);
         }
         let fed = self.permits.len().saturating_add_signed(idle_cores().min(0));
-        while self.queue.len() < fed * QUEUED_PER_THREAD
-            && let Some(rows) = stream.take_encoded().await?
-        {
-            self.queue.send(rows).map_err(|_| Refusal::Canceled)?;
+        if self.queue.len() >= fed * QUEUED_PER_THREAD {
+            return Some(rows);
         }
-        Ok(())
+        self.queue.send(rows).err().map(flume::SendError::into_inner)
+    }
+
+    /// A row group that no thread has begun.
+    pub fn take_back(&self) -> Option<EncodedRows> {
+        self.thread.row_groups.try_recv().ok()
     }
 
     fn start_thread(&mut self, permit: Permit) {
@@ -103,25 +116,28 @@ impl ScanThreads {
 }
 
 impl ScanThread {
-    fn run(self, _core: BusyCore) {
+    fn run(self, core: BusyCore) {
         let affinity = leave_pinned_core();
         debug!(?affinity, "scan thread started");
         // A thread that ended silently would leave its rows out of the result.
-        let outcome = catch_unwind(AssertUnwindSafe(|| self.aggregate()))
+        let outcome = catch_unwind(AssertUnwindSafe(|| self.run_part(core)))
             .unwrap_or_else(|_| internal_err!("a scan thread panicked"));
         if let Err(error) = outcome {
             // Sending fails only if the scan has ended.
-            drop(self.states.send(Err(error)));
+            drop(self.results.send(Err(error)));
         }
     }
 
-    fn aggregate(&self) -> Result<()> {
+    fn run_part(&self, mut core: BusyCore) -> Result<()> {
         let context =
             task_context(Arc::new(QueuedRows(self.row_groups.clone())), Arc::clone(&self.runtime), BATCH_ROWS_MAX);
-        for states in block_on_stream(execute(Arc::clone(&self.partial), context)?) {
-            if self.states.send(Ok(states?)).is_err() {
+        for results in block_on_stream(execute(&self.part, context)?) {
+            // A client that does not read holds no core.
+            drop(core);
+            if self.results.send(Ok(results?)).is_err() {
                 break;
             }
+            core = BusyCore::take();
         }
         Ok(())
     }
@@ -129,12 +145,13 @@ impl ScanThread {
 
 impl ChunkSource for QueuedRows {
     fn open(&self, leaf: &ChunkScanExec) -> Result<SendableRecordBatchStream> {
-        let schema = leaf.schema();
-        let batches =
-            self.0.clone().into_stream().map(move |rows| decoded(rows, &schema).map(stream::iter)).try_flatten();
+        Ok(decode_vectors(self.open_vectors(leaf)?, leaf.schema()))
+    }
+
+    fn open_vectors(&self, _leaf: &ChunkScanExec) -> Result<VectorStream> {
+        let vectors = self.0.clone().into_stream().flat_map(|rows| stream::iter(vectors_of(rows).map(Ok)));
         // The shard of this core may have a write to do.
-        let batches = batches.inspect(|_| std::thread::yield_now());
-        Ok(Box::pin(RecordBatchStreamAdapter::new(leaf.schema(), batches)))
+        Ok(vectors.inspect(|_| std::thread::yield_now()).boxed())
     }
 }
 
@@ -154,14 +171,4 @@ impl Drop for BusyCore {
 /// Negative if scans and threads outnumber the cores.
 fn idle_cores() -> isize {
     core_count() as isize - BUSY.load(Ordering::Relaxed) as isize
-}
-
-fn decoded(rows: EncodedRows, schema: &SchemaRef) -> Result<Vec<Result<RecordBatch>>> {
-    let (columns, count) = rows.decode().map_err(|error| DataFusionError::External(Box::new(Refusal::from(error))))?;
-    let options = RecordBatchOptions::new().with_row_count(Some(count));
-    let all = RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)?;
-    Ok((0..count)
-        .step_by(BATCH_ROWS_MAX)
-        .map(|start| Ok(all.slice(start, BATCH_ROWS_MAX.min(count - start))))
-        .collect())
 }

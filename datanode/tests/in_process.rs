@@ -85,7 +85,11 @@ async fn several_chunks_are_one_leaf_and_fragments_run_on_the_shard() {
     assert_eq!(batches[0].column(0).as_primitive::<Int64Type>().value(0), 1440);
     let sum: i64 = (0..1440).filter(|minute| minute % 5 != 0).sum();
     assert_eq!(batches[0].column(1).as_primitive::<Float64Type>().value(0), sum as f64);
-    assert_eq!((statistics.rows_returned, statistics.rows_scanned), (1, 40_000));
+    assert_eq!(
+        (statistics.rows_returned, statistics.rows_scanned),
+        (1, 1440),
+        "the series index spares the other rows"
+    );
     lab.stop().await;
 }
 

@@ -18,6 +18,7 @@ use crate::join::{Expression, Join, Plan};
 use crate::leaf::PART_BATCH_ROWS;
 use crate::operator_methods;
 use crate::paced::PacedExec;
+use crate::pipeline::PipelineExec;
 
 /// Pairs that a filter tests between two pauses. A write needs dozens of these pauses.
 const TESTED_PAIRS_MAX: usize = 512;
@@ -112,7 +113,7 @@ impl ExecutionPlan for BroadcastHashJoinExec {
         // The join tries all pairs of a batch at once, and the shard has writes to serve and cancels to notice.
         let pairs_max = if self.join.filter.is_some() { TESTED_PAIRS_MAX } else { PART_BATCH_ROWS };
         let input = match self.side.partners_max {
-            0 | 1 => Arc::clone(&self.input),
+            0 | 1 => Arc::new(PipelineExec { plan: Arc::clone(&self.input), cutoff: None }) as Plan,
             partners => Arc::new(PacedExec(Arc::clone(&self.input), pairs_max.div_ceil(partners))),
         };
         self.join.over(left, input, PartitionMode::CollectLeft)?.execute(partition, context)

@@ -5,14 +5,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions};
+use arrow::array::{Array, ArrayRef, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::kernels::cmp::eq;
-use arrow::compute::{CastOptions, cast_with_options, nullif};
-use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Schema, SchemaRef, TimeUnit, i256};
-use arrow::util::display::FormatOptions;
+use arrow::compute::nullif;
+use arrow::datatypes::{DataType, Schema, SchemaRef, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TransformedResult};
-use datafusion::common::{DataFusionError, Result, internal_err, plan_err};
+use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
@@ -22,15 +21,15 @@ use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_hyperfunctions::failures::refusal;
 use meridian_proto::labels::LabelMatcher;
-use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 use crate::bound::{self, Bound, exact_bound_of};
 use crate::label_matchers::label_matchers;
 use crate::leaf::{ChunkSource, leaf_of, source_of};
 use crate::metadata::properties_over;
 use crate::operator_methods;
+use crate::pipeline::execute_input;
+use crate::states::state_column;
 use crate::trace::{Derived, Predicate, Trace, columns_of, derived, trace, with_leaf};
 use crate::walk::TreeWalk;
 use crate::want::{Buckets, Grid, Measure, Top, Want};
@@ -415,19 +414,12 @@ fn states(source: &dyn ChunkSource, columns: &[StateColumn], schema: &SchemaRef)
         let array = match column {
             StateColumn::AverageCount(_) => nullif(array, &eq(array, &Int64Array::new_scalar(0))?)?,
             StateColumn::OfBucket(expr, time) => {
-                let starts = RecordBatch::try_from_iter([("start", cast_with_options(array, time, &STRICT)?)])?;
+                let starts = RecordBatch::try_from_iter([("start", state_column(Arc::clone(array), time)?)])?;
                 expr.evaluate(&starts)?.into_array(rows)?
             }
             _ => Arc::clone(array),
         };
-        arrays.push(match (array.data_type(), field.data_type()) {
-            (held, wanted) if held == wanted => array,
-            (DataType::Decimal256(_, held), wanted) if wanted.is_decimal() => narrowed(&array, *held, wanted)?,
-            (DataType::Decimal128(_, held), wanted @ DataType::Decimal128(_, scale)) if scale >= held => {
-                scaled(&array, scale - held, wanted)?
-            }
-            (_, wanted) => cast_with_options(&array, wanted, &STRICT)?,
-        });
+        arrays.push(state_column(array, field.data_type())?);
     }
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     Ok(Some(RecordBatch::try_new_with_options(Arc::clone(schema), arrays, &options)?))
@@ -445,43 +437,6 @@ fn merged(
     let mode = AggregateMode::PartialReduce;
     AggregateExec::try_new(mode, groups, functions.to_vec(), filters.to_vec(), input, partial.input_schema())?
         .execute(0, context)
-}
-
-/// A value that does not fit the target type is an error, not NULL.
-const STRICT: CastOptions<'_> = CastOptions { safe: false, format_options: FormatOptions::new() };
-
-/// Sums in the form in which an average of numerics keeps them, with `more` further digits behind the point. They may
-/// have more digits than their type declares.
-fn scaled(sums: &ArrayRef, more: i8, data_type: &DataType) -> Result<ArrayRef> {
-    let factor = 10_i128.checked_pow(more.unsigned_abs().into());
-    let scaled = |sum: i128| match factor.and_then(|factor| sum.checked_mul(factor)) {
-        Some(scaled) => Ok(scaled),
-        None => Err(overflow()),
-    };
-    let sums = sums.as_primitive::<Decimal128Type>().try_unary::<_, Decimal128Type, DataFusionError>(scaled)?;
-    Ok(Arc::new(sums.with_data_type(data_type.clone())))
-}
-
-/// Converts sums of numerics to the states of sums and averages. `held`: the scale of the sums.
-fn narrowed(sums: &ArrayRef, held: i8, wanted: &DataType) -> Result<ArrayRef> {
-    let (DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale)) = wanted else {
-        return internal_err!("sums of numerics as {wanted}");
-    };
-    let more = u32::try_from(scale - held).map_err(|_| overflow())?;
-    let factor = i256::from_i128(10).checked_pow(more);
-    let sums = sums.as_primitive::<Decimal256Type>();
-    let wide = |sum: i256| factor.and_then(|factor| sum.checked_mul(factor)).ok_or_else(overflow);
-    Ok(match wanted {
-        DataType::Decimal256(..) => {
-            let sums = sums.try_unary::<_, Decimal256Type, DataFusionError>(wide)?;
-            Arc::new(sums.with_data_type(wanted.clone()))
-        }
-        _ => {
-            let narrow = |sum: i256| wide(sum)?.to_i128().ok_or_else(overflow);
-            let sums = sums.try_unary::<_, Decimal128Type, DataFusionError>(narrow)?;
-            Arc::new(sums.with_data_type(wanted.clone()))
-        }
-    })
 }
 
 fn over(mut children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
@@ -523,7 +478,7 @@ impl ExecutionPlan for BucketAggregateExec {
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let source = source_of(&context)?;
         let (partial, columns) = (Arc::clone(&self.input), self.columns.clone());
-        let rest = self.input.execute(partition, Arc::clone(&context))?;
+        let rest = execute_input(&self.input, partition, Arc::clone(&context))?;
         // The leaf has read everything only when the aggregate has ended.
         let last = stream::once(async move {
             match states(source.as_ref(), &columns, &partial.schema())? {
@@ -535,8 +490,4 @@ impl ExecutionPlan for BucketAggregateExec {
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rest.chain(last.try_flatten()))))
     }
-}
-
-fn overflow() -> DataFusionError {
-    refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
 }

@@ -14,6 +14,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::leaf::{context_of_part, pause, source_of};
 use crate::operator_methods;
+use crate::pipeline::execute_input;
 
 #[derive(Debug)]
 pub struct EachSlotExec {
@@ -74,7 +75,7 @@ impl ExecutionPlan for EachSlotExec {
             let (input, context) = (Arc::clone(&input), Arc::clone(&context));
             async move {
                 pause(&context).await?;
-                input.execute(partition, context_of_part(&context, &input, Some(slot)))
+                execute_input(&input, partition, context_of_part(&context, &input, Some(slot)))
             }
         };
         let rows = stream::iter(0..slots).then(rows_of).try_flatten();

@@ -27,6 +27,7 @@ use futures::{StreamExt, stream};
 use self::kept::{Kept, Leaving};
 use self::sorting::{firsts_by_sorting, nothing};
 use crate::operator_methods;
+use crate::pipeline::execute_input;
 use crate::walk::TreeWalk;
 
 /// Rows that a part keeps before it emits them and starts again. 128 Ki x 100 bytes = 12.5 MiB.
@@ -299,7 +300,7 @@ impl ExecutionPlan for FirstRowsExec {
             has_ended: false,
             memory: MemoryConsumer::new(self.name()).register(context.memory_pool()),
             metrics: BaselineMetrics::new(&self.metrics, partition),
-            input: self.input.execute(partition, context)?,
+            input: execute_input(&self.input, partition, context)?,
         };
         let rows = stream::try_unfold(rows, |mut rows| async move {
             let batch = rows.next().await?;

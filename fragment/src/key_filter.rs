@@ -21,6 +21,8 @@ use crate::join::{Expression, column};
 const BITS_PER_KEY: usize = 16;
 /// Span of keys up to which each gets a bit of its own, however few they are: 128 KiB.
 const SPAN_MIN: u64 = 1 << 20;
+/// Span up to which sparse keys do too: 1 MiB stays in the processor's cache, and a test takes a third of the time.
+const CACHED_SPAN_MAX: u64 = 8 << 20;
 
 pub(crate) static MAY_BE_KEY: LazyLock<Arc<ScalarUDF>> =
     LazyLock::new(|| Arc::new(ScalarUDF::from(MayBeKey { signature: Signature::any(3, Volatility::Immutable) })));
@@ -46,7 +48,8 @@ impl KeyFilter {
         let numbers = numbers_of(keys)?;
         let bloom_bits = (keys.len() * BITS_PER_KEY).next_power_of_two().max(64) as u64;
         let ends = min(&numbers).zip(max(&numbers)).filter(|_| is_counted(keys.data_type()));
-        let ends = ends.filter(|(first, last)| last.abs_diff(*first) < SPAN_MIN.max(4 * bloom_bits));
+        let span_max = (32 * bloom_bits).clamp(SPAN_MIN, CACHED_SPAN_MAX).max(4 * bloom_bits);
+        let ends = ends.filter(|(first, last)| last.abs_diff(*first) < span_max);
         let bits = ends.map_or(bloom_bits, |(first, last)| last.abs_diff(first) + 1);
         let (mut words, first) = (vec![0_u64; bits.div_ceil(64) as usize], ends.map(|(first, _)| first));
         for number in numbers.iter().flatten() {
@@ -106,11 +109,11 @@ impl ScalarUDFImpl for MayBeKey {
             return internal_err!("a filter of keys without its bits");
         };
         let keys = keys.to_array(args.number_rows)?;
-        let has = |(word, mask): (usize, u64)| words.get(word).copied().unwrap_or(0) & mask == mask;
+        let has = move |(word, mask): (usize, u64)| words.get(word).copied().unwrap_or(0) & mask == mask;
         let found = match (*first, keys.as_primitive_opt::<Int32Type>()) {
-            (Some(first), Some(keys)) => bits_of(keys.values(), |key| has(place(key.into(), first))),
-            (Some(first), None) => bits_of(numbers_of(&keys)?.values(), |key| has(place(key, first))),
-            (None, _) => bits_of(numbers_of(&keys)?.values(), |key| has(bloom_place(key, words.len()))),
+            (Some(first), Some(keys)) => bits_of(keys.values(), move |key| has(place(key.into(), first))),
+            (Some(first), None) => bits_of(numbers_of(&keys)?.values(), move |key| has(place(key, first))),
+            (None, _) => bits_of(numbers_of(&keys)?.values(), move |key| has(bloom_place(key, words.len()))),
         };
         Ok(ColumnarValue::Array(Arc::new(BooleanArray::new(found, keys.logical_nulls()))))
     }

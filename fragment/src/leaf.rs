@@ -24,11 +24,13 @@ use datafusion::physical_plan::filter_pushdown::{ChildPushdownResult, FilterPush
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
 use datafusion::prelude::SessionConfig;
 use datafusion::scalar::ScalarValue;
+use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use meridian_proto::{SchemaVersion, TableId};
 
 use crate::bound::{Bound, bounds_of, intersect};
 use crate::operator_methods;
+use crate::vector::{RowVector, VectorStream};
 use crate::want::{Ends, Series, SortColumn, Want};
 
 /// Reads chunks of one table. This is only a description: the rows come from the [`ChunkSource`] in the
@@ -49,6 +51,11 @@ pub trait ChunkSource: Send + Sync {
     /// Rows of the request's chunks, with the columns of the leaf's projection. Rows outside the leaf's bounds and rows
     /// that it does not want may be left out.
     fn open(&self, leaf: &ChunkScanExec) -> Result<SendableRecordBatchStream>;
+
+    /// Like [`Self::open`], for an operator that decodes only the values that it needs.
+    fn open_vectors(&self, leaf: &ChunkScanExec) -> Result<VectorStream> {
+        Ok(Box::pin(self.open(leaf)?.map_ok(RowVector::Decoded)))
+    }
 
     /// One answer for each fact that the leaf wants. They cover the rows that the stream left out because their answers
     /// are known from metadata. To be called after the end of the stream. `None`: no rows were left out.
@@ -97,6 +104,12 @@ pub(crate) fn source_of(context: &TaskContext) -> Result<Arc<dyn ChunkSource>> {
         Some(source) => Ok(Arc::clone(&source.0)),
         None => exec_err!("a chunk scan runs on a data node only"),
     }
+}
+
+/// A fragment that runs at the gateway has a source too, but only there can it spill.
+pub(crate) fn is_on_data_node(context: &TaskContext) -> bool {
+    context.session_config().get_extension::<Source>().is_some()
+        && !context.runtime_env().disk_manager.tmp_files_enabled()
 }
 
 /// Rows of a batch within a part of a fragment. A top-N above the part may want shorter ones for itself.

@@ -23,7 +23,7 @@ use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation};
 
 /// Part of the name that identifies a consumer as a hash aggregate.
-const HASH_AGGREGATE: &str = "HashAggregateStream";
+pub(crate) const HASH_AGGREGATE: &str = "HashAggregateStream";
 /// Starts of the names of the consumers that merge sorted rows.
 const MERGES: [&str; 2] = ["ExternalSorterMerge", SERIES_JOIN];
 pub(crate) const SERIES_JOIN: &str = "join of series";

@@ -21,6 +21,7 @@ use futures::{StreamExt, future, stream};
 
 use crate::leaf::{ChunkSource, leaf_of, source_of};
 use crate::operator_methods;
+use crate::pipeline::execute_input;
 use crate::want::{Fact, Want, is_exact};
 
 #[derive(Debug)]
@@ -147,7 +148,7 @@ impl ExecutionPlan for MetadataAggregateExec {
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let source = source_of(&context)?;
         let schema = self.schema();
-        let rest = self.input.execute(partition, context)?;
+        let rest = execute_input(&self.input, partition, context)?;
         // The leaf has read everything only when the aggregate has ended. Only then does it know which rows it left
         // out.
         let last = {

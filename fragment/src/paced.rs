@@ -21,6 +21,7 @@ use crate::gap_fill::GapFillExec;
 use crate::leaf::{PART_BATCH_ROWS, pause};
 use crate::metadata::MetadataAggregateExec;
 use crate::operator_methods;
+use crate::pipeline::execute_input;
 use crate::walk::TreeWalk;
 use crate::windows::{by_series, is_window, pieces};
 
@@ -86,7 +87,7 @@ impl ExecutionPlan for PacedExec {
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let rows = self.0.execute(partition, Arc::clone(&context))?;
+        let rows = execute_input(&self.0, partition, Arc::clone(&context))?;
         let piece_rows = self.1;
         let rows = rows.map_ok(move |batch| pieces(batch, piece_rows)).try_flatten().and_then(move |batch| {
             let paused = pause(&context);

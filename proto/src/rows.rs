@@ -153,15 +153,54 @@ fn layout(data_type: &DataType) -> Option<(usize, &[FieldRef])> {
 
 /// The answers of a test for each value. They are found as bytes first, which lets the compiler test several at once.
 pub fn bits_of<T: Copy>(values: &[T], test: impl Fn(T) -> bool) -> BooleanBuffer {
-    let word_of = |values: &[T]| {
-        let mut bytes = [0; 64];
-        bytes.iter_mut().zip(values).for_each(|(byte, value)| *byte = u8::from(test(*value)));
+    bits_of_pairs(values, values, move |value, _| test(value))
+}
+
+/// Like [`bits_of`], for two columns of one length.
+pub fn bits_of_pairs<T: Copy>(left: &[T], right: &[T], test: impl Fn(T, T) -> bool) -> BooleanBuffer {
+    let mut words = vec![0_u64; left.len().div_ceil(64)];
+    vectorised(
+        #[inline(always)]
+        || {
+            let ((lefts, left_rest), (rights, right_rest)) = (left.as_chunks::<64>(), right.as_chunks::<64>());
+            for ((word, left), right) in words.iter_mut().zip(lefts).zip(rights) {
+                *word = word_of(left, right, &test);
+            }
+            if let Some(last) = words.get_mut(lefts.len()) {
+                *last = word_of(left_rest, right_rest, &test);
+            }
+        },
+    );
+    BooleanBuffer::new(words.into(), 0, left.len())
+}
+
+#[inline(always)]
+fn word_of<T: Copy>(left: &[T], right: &[T], test: &impl Fn(T, T) -> bool) -> u64 {
+    let mut bytes = [0; 64];
+    for ((byte, left), right) in bytes.iter_mut().zip(left).zip(right) {
+        *byte = u8::from(test(*left, *right));
+    }
+    let mut word = [0; 8];
+    for (packed, eight) in word.iter_mut().zip(bytes.as_chunks().0) {
         // The product gathers the lowest bits of eight bytes in its highest byte.
-        let packed =
-            |at: usize| (u64::from_le_bytes(bytes.as_chunks().0[at]).wrapping_mul(0x0102_0408_1020_4080) >> 56) as u8;
-        u64::from_ne_bytes(std::array::from_fn(packed))
-    };
-    BooleanBuffer::new(values.chunks(64).map(word_of).collect::<Vec<_>>().into(), 0, values.len())
+        *packed = (u64::from_le_bytes(*eight).wrapping_mul(0x0102_0408_1020_4080) >> 56) as u8;
+    }
+    u64::from_ne_bytes(word)
+}
+
+/// Runs a loop with AVX2 if the processor has it. Only code that is inlined into the closure gains.
+#[inline(always)]
+pub fn vectorised<T>(work: impl FnOnce() -> T) -> T {
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("bmi2") {
+        #[target_feature(enable = "avx2,bmi2")]
+        fn with_avx2<T>(work: impl FnOnce() -> T) -> T {
+            work()
+        }
+        // SAFETY: the processor has AVX2 and BMI2, as checked just above.
+        return unsafe { with_avx2(work) };
+    }
+    work()
 }
 
 #[cfg(test)]

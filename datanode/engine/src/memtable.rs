@@ -8,6 +8,7 @@ mod commits;
 mod look_up;
 
 mod keys;
+mod series;
 pub mod sort;
 
 use std::cell::{Cell, RefCell};
@@ -27,6 +28,8 @@ use self::findings::Findings;
 pub use self::findings::Reading;
 pub(crate) use self::look_up::MemoryMatches;
 use self::look_up::{LookUps, Numbered};
+pub use self::series::MemoryRows;
+use self::series::SharedIndex;
 use crate::deletion::Origin;
 use crate::deletion_list::Deletions;
 use crate::replica::ANY_TIME;
@@ -38,6 +41,8 @@ const SMALL_ROWS: usize = 1024;
 const SMALL_BATCHES_MAX: usize = 64;
 /// Memory that Arrow uses for one array of a batch beside its values.
 const ARRAY_OVERHEAD_BYTES: usize = 192;
+/// Rows that the series index aggregates in the time that a plan takes for one.
+const INDEXED_ROWS_PER_READ: usize = 4;
 
 /// Commit timestamps of the rows of a batch.
 #[derive(Clone, Debug)]
@@ -72,6 +77,7 @@ pub struct Contents {
     pub committed: Vec<CommittedRows>,
     pub stages: BTreeMap<TransactionId, Vec<StagedRows>>,
     look_ups: LookUps,
+    series: SharedIndex,
 }
 
 #[derive(Debug, Default)]
@@ -225,7 +231,7 @@ impl Memtable {
 
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.bytes + self.contents.look_ups.bytes()
+        self.bytes + self.contents.look_ups.bytes() + self.contents.series.bytes()
     }
 
     #[must_use]
@@ -252,7 +258,12 @@ impl Memtable {
         self.rows_read.update(|read| read + rows as u64);
     }
 
+    pub fn note_indexed_read(&self, rows: usize) {
+        self.note_read(rows / INDEXED_ROWS_PER_READ);
+    }
+
     fn count(&mut self, batch: &RecordBatch, bytes: usize) {
+        self.contents.series.recount();
         self.bytes += bytes;
         self.rows += batch.num_rows() as u64;
     }
@@ -322,7 +333,7 @@ impl Frozen {
 
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.bytes + self.contents.look_ups.bytes()
+        self.bytes + self.contents.look_ups.bytes() + self.contents.series.bytes()
     }
 
     #[must_use]
@@ -392,6 +403,21 @@ impl Contents {
         reading: &Reading<'_>,
         outcome: impl Fn(TransactionId) -> Outcome,
     ) -> Result<Vec<VisibleRows>, ArrowError> {
+        let (view, mut found) = (reading.view, Vec::new());
+        let origin =
+            |rows: &CommittedRows, row| Some(rows.commits.get(row)).filter(|of| view.sees(*of)).map(Origin::Committed);
+        let unsearched = self.look_ups.find((None, &self.committed), reading, origin, &mut found)?;
+        let found = found.into_iter().map(|batch| VisibleRows { batch, times: ANY_TIME });
+        Ok(found.chain(self.visible_among(unsearched, reading, outcome)?).collect())
+    }
+
+    /// The visible rows of some committed batches, and of all stages.
+    fn visible_among<'a>(
+        &self,
+        committed: impl IntoIterator<Item = &'a CommittedRows>,
+        reading: &Reading<'_>,
+        outcome: impl Fn(TransactionId) -> Outcome,
+    ) -> Result<Vec<VisibleRows>, ArrowError> {
         let Reading { view, columns, bounds, .. } = *reading;
         let (mut visible, mut found) = (Vec::new(), Vec::new());
         let time = reading.time.and_then(|time| reading.schema.position_of(time));
@@ -416,11 +442,7 @@ impl Contents {
             visible.push(VisibleRows { batch, times });
             Ok::<_, ArrowError>(())
         };
-        let origin =
-            |rows: &CommittedRows, row| Some(rows.commits.get(row)).filter(|of| view.sees(*of)).map(Origin::Committed);
-        let unsearched = self.look_ups.find((None, &self.committed), reading, origin, &mut found)?;
-        visible.extend(found.drain(..).map(at_any_time));
-        for rows in unsearched {
+        for rows in committed {
             let mut findings = rows.findings.borrow_mut();
             if !findings.may_match(&rows.batch, bounds) {
                 continue;
@@ -482,6 +504,7 @@ impl Contents {
 
     fn convert(&mut self, from: &TableSchema, to: &TableSchema) -> Result<(), ArrowError> {
         self.look_ups = LookUps::default();
+        self.series = SharedIndex::default();
         let staged = self.stages.values().flatten().map(|rows| rows.batch.num_rows());
         let rows_max = self.committed.iter().map(|rows| rows.batch.num_rows()).chain(staged).max();
         let conversion = SchemaConversion::try_new(from, to, rows_max.unwrap_or(0))?;

@@ -6,6 +6,8 @@ use meridian_proto::{ChunkId, ColumnId, CommandId, Epoch, TransactionId, Ts};
 
 /// Most rows in one batch of a scan.
 pub const BATCH_ROWS_MAX: usize = 8192;
+/// Most rows of a batch while somebody waits for a write: the plan's work on a longer batch would delay the write.
+const ROWS_BESIDE_WRITES: usize = 2048;
 
 /// A read of one chunk at one snapshot.
 #[derive(Clone, Debug)]
@@ -97,4 +99,10 @@ pub struct ScanStatistics {
     /// The pruned row groups that only the filter of an index has ruled out.
     pub row_groups_filtered: u64,
     pub bytes_read: u64,
+}
+
+/// Most rows of the shard's next batch.
+#[must_use]
+pub fn paced_batch_rows() -> usize {
+    if crate::pace::is_awaited() { ROWS_BESIDE_WRITES } else { BATCH_ROWS_MAX }
 }

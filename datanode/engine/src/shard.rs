@@ -298,7 +298,8 @@ impl<D: Disk> Shard<D> {
 
     /// The visible rows of several chunks in one order. [`Self::begin_read`] must come first for each of them.
     pub fn scan_sorted(&self, scan: SortedScan) -> Result<SortedStream<D>, Refusal> {
-        let part = |of: &Scan| sorted::Part::new(self.inner(), self.readable(of)?, of);
+        let want = Want::Rows(Rc::clone(&scan.predicates));
+        let part = |of: &Scan| sorted::Part::new(self.inner(), self.readable(of)?, of, &want);
         let parts = scan.scans.iter().map(part).collect::<Result<_, _>>()?;
         SortedStream::new(self.inner(), scan, parts)
     }

@@ -29,6 +29,12 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     [Operator::Plus, Operator::Minus, Operator::Multiply].map(|op| Arc::new(ScalarUDF::from(function(op)))).into()
 }
 
+/// The operator that a function computes, if it is one of these.
+#[must_use]
+pub fn operator_of(function: &ScalarUDF) -> Option<Operator> {
+    function.inner().downcast_ref::<DecimalArithmetic>().map(|arithmetic| arithmetic.op)
+}
+
 /// The decimal that holds every result of an operator; `None` if there is none, or if an operand is no decimal.
 #[must_use]
 pub fn result_type(op: Operator, left: &DataType, right: &DataType) -> Option<DataType> {

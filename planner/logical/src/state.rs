@@ -48,6 +48,8 @@ fn config(partitions: usize) -> SessionConfig {
     options.execution.time_zone = "UTC".parse().ok();
     // The check also compares field metadata, which a UNION of a column with a constant loses.
     options.execution.skip_physical_aggregate_schema_check = true;
+    // An array of so sparse keys takes 40 bytes a row, and fits the room that a join keeps for its hash table.
+    options.execution.perfect_hash_join_min_key_density = 0.1;
     // Dynamic filters get their values only while the query runs. Fragments are sent to shards as bytes before that.
     options.optimizer.enable_dynamic_filter_pushdown = false;
     options.optimizer.enable_topk_dynamic_filter_pushdown = false;

@@ -1,6 +1,7 @@
 //! The last step of an aggregate with very many groups. One hash table of them would miss the processor's caches, and
 //! DataFusion spills such a table by sorting it. Here the rows are split into buckets by the hash of their keys, and
 //! DataFusion's operator runs on one bucket after the other. Buckets that do not fit into memory wait in files.
+//! First steps, and last steps by a dense integer key, run as they do on data nodes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +22,9 @@ use datafusion::physical_plan::{
 };
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use meridian_fragment::{operator_methods, plan_of};
+use meridian_fragment::{
+    ArrayMerge, aggregate_batches, can_aggregate_batches, merge_in_array, operator_methods, plan_of,
+};
 use meridian_proto::rows::batch_bytes;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -49,7 +52,7 @@ pub(crate) fn with_many_groups(plan: Plan) -> Result<Plan> {
             && node.limit_options().is_none()
             && *node.group_clustering_mode() == GroupClusteringMode::None
     };
-    if plan.downcast_ref::<AggregateExec>().is_some_and(fits) {
+    if plan.downcast_ref::<AggregateExec>().is_some_and(fits) || can_aggregate_batches(&plan) {
         return Ok(Arc::new(ManyGroupsExec { aggregate: plan, metrics: ExecutionPlanMetricsSet::new() }));
     }
     Ok(plan)
@@ -102,6 +105,9 @@ impl ExecutionPlan for ManyGroupsExec {
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let input = self.aggregate.children()[0].execute(partition, Arc::clone(&context))?;
+        if can_aggregate_batches(&self.aggregate) {
+            return aggregate_batches(&self.aggregate, input, context).map(make_cooperative);
+        }
         let work = Work { aggregate: Arc::clone(&self.aggregate), metrics: self.metrics.clone(), partition, context };
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), stream::once(work.run(input)).try_flatten())))
     }
@@ -132,6 +138,12 @@ struct Spilled {
 
 impl Work {
     async fn run(self, mut input: SendableRecordBatchStream) -> Result<Rows> {
+        if let Some(node) = self.aggregate.downcast_ref() {
+            input = match merge_in_array(node, input, &self.context).await? {
+                ArrayMerge::Finished(groups) => return Ok(make_cooperative(groups).boxed()),
+                ArrayMerge::Unfinished(states) => states,
+            };
+        }
         let memory = MemoryConsumer::new("buckets of groups").with_can_spill(true).register(self.context.memory_pool());
         let (mut blocks, mut files): (Vec<Block>, Vec<Spilled>) = (Vec::new(), Vec::new());
         loop {

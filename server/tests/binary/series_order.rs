@@ -49,6 +49,10 @@ async fn series_follow_from_keys_indexes_times_and_sizes() {
     )
     .await;
     wait_for_layout(&sql, "pairs", "{metric,host}|repeated times").await;
+    // The supplier alone tells 99 % of the rows of one time apart, by chance.
+    let sale = "timestamptz '2024-01-01' + i / 40 * interval '30 s', (random() * 3000)::int8, i / 8 % 5, i % 8";
+    load(&sql, "sales", "supplier int8, shop int8, till int8", sale).await;
+    wait_for_layout(&sql, "sales", "{shop,till}|repeated times").await;
     let price = "(i * i % 10007 % 50) ^ 7 + i / 5000";
     load(
         &sql,
@@ -73,13 +77,13 @@ async fn rows_that_queries_keep_reading_are_flushed_in_series_order() {
     load(&sql, "t", "device int8, v int8", &format!("{TICKS}, i % 400, i * i % 1009")).await;
 
     wait_for_layout(&sql, "t", "{device}|repeated times").await;
-    assert_eq!(rows_scanned(&sql, "SELECT sum(v) FROM t WHERE device = 7").await, 104_000);
+    assert_eq!(rows_scanned(&sql, "SELECT sum(v) FROM t WHERE device = 7").await, 260, "the memtable knows its series");
     sql.run("CREATE TABLE plain AS SELECT * FROM t").await;
     assert_newest_rows(&sql).await;
 
     let deadline = Instant::now() + Duration::from_secs(120);
-    while rows_scanned(&sql, "SELECT sum(v) FROM t WHERE device = 7").await > 1000 {
-        assert!(Instant::now() < deadline, "one device still costs the rows of all");
+    while rows_scanned(&sql, "SELECT sum(v) FROM t").await > 1000 {
+        assert!(Instant::now() < deadline, "no statistics of series answer for the rows");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     assert_newest_rows(&sql).await;
@@ -116,12 +120,19 @@ async fn the_label_index_finds_what_a_scan_finds() {
     .await;
     sql.run(
         r#"INSERT INTO t SELECT timestamptz '2024-01-01' + i * interval '1 s', labels::jsonb, 1 << n::int
-        FROM generate_series(1, 3) i, unnest(ARRAY['{"a": "1"}', '{"a": 1}', '{"a": 1.0, "b": "x"}', '{"b": "1"}',
+        FROM generate_series(1, 60) i, unnest(ARRAY['{"a": "1"}', '{"a": 1}', '{"a": 1.0, "b": "x"}', '{"b": "1"}',
             '{"a": "x\"y"}', '{"a": [1], "b": "x"}', '{"a": null}', '{"a": "null"}', '{}', '["a"]', NULL])
         WITH ORDINALITY s(labels, n)"#,
     )
     .await;
-    sql.run("CREATE TABLE plain AS SELECT * FROM t; SELECT compress_chunk(c) FROM show_chunks('t') c").await;
+    sql.run("CREATE TABLE plain AS SELECT * FROM t").await;
+    assert_eq!(rows_scanned(&sql, "SELECT v FROM t WHERE labels ->> 'b' = '1'").await, 60);
+    assert_label_matches(&sql).await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('t') c").await;
+    assert_label_matches(&sql).await;
+}
+
+async fn assert_label_matches(sql: &Sql) {
     for condition in [
         "labels ->> 'a' = '1'",
         "labels ->> 'a' <> '1'",
@@ -136,8 +147,8 @@ async fn the_label_index_finds_what_a_scan_finds() {
         r#"labels <@ '{"a": "1"}'"#,
         "labels @> '{}'",
     ] {
-        assert_same(&sql, &format!("SELECT sum(v) FROM t WHERE {condition}")).await;
-        assert_same(&sql, &format!("SELECT v FROM t WHERE {condition} ORDER BY 1")).await;
-        assert_same(&sql, &format!("SELECT last(v, time) FROM t WHERE {condition} GROUP BY labels ORDER BY 1")).await;
+        assert_same(sql, &format!("SELECT sum(v) FROM t WHERE {condition}")).await;
+        assert_same(sql, &format!("SELECT v FROM t WHERE {condition} ORDER BY 1")).await;
+        assert_same(sql, &format!("SELECT last(v, time) FROM t WHERE {condition} GROUP BY labels ORDER BY 1")).await;
     }
 }

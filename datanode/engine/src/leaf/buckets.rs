@@ -32,7 +32,7 @@ pub type GroupMemory = Box<dyn Fn(usize) -> bool>;
 /// State of one aggregation over one or several chunks.
 pub struct BucketSearch {
     pub buckets: Buckets,
-    predicate: Option<SeriesPredicate>,
+    pub(super) predicate: Option<SeriesPredicate>,
     groups: RefCell<Groups>,
     memory: GroupMemory,
 }
@@ -53,7 +53,7 @@ impl BucketSearch {
     }
 
     /// Whether there is memory for the groups of a row group, even if all its keys and buckets are new.
-    fn has_room(&self, keys: &[ArrayRef], runs: usize, rows: usize, (low, high): (i64, i64)) -> bool {
+    pub(super) fn has_room(&self, keys: &[ArrayRef], runs: usize, rows: usize, (low, high): (i64, i64)) -> bool {
         let buckets = self.buckets.grid.map_or(1, |grid| (high.abs_diff(low) / grid.width.unsigned_abs().max(1)) + 2);
         let groups = usize::try_from(buckets).unwrap_or(usize::MAX).saturating_mul(runs).min(rows);
         let key_bytes = keys.iter().map(|key| key.get_array_memory_size()).sum();
@@ -72,8 +72,23 @@ impl BucketSearch {
         groups.take(cut, &types).map_err(flaw)
     }
 
+    pub(super) fn has_buckets(&self, (least, greatest): (i64, i64)) -> bool {
+        has_buckets(self.buckets.grid, least, greatest)
+    }
+
+    /// The number of each key among the groups.
+    pub(super) fn key_ids(&self, keys: &[ArrayRef], count: usize) -> Result<Vec<u32>, EngineError> {
+        self.groups.borrow_mut().keys(keys, count).map_err(flaw)
+    }
+
     /// Adds rows of several series, which were read one series after the other.
-    async fn add_rows(&self, ids: &[u32], rows: &[(usize, Range<usize>)], times: (i64, i64), read: &Measured) {
+    pub(super) async fn add_rows(
+        &self,
+        ids: &[u32],
+        rows: &[(usize, Range<usize>)],
+        times: (i64, i64),
+        read: &Measured,
+    ) {
         let (mut from, mut added) = (0, 0);
         for (run, rows) in rows {
             let range = within_times(read.firsts(), from..from + rows.len(), times);
@@ -126,7 +141,7 @@ impl BucketSearch {
     }
 
     /// The part of `times` in which a row group with times from `least` to `greatest` can still change the result.
-    fn open_within(&self, times: (i64, i64), (least, greatest): (i64, i64)) -> Option<(i64, i64)> {
+    pub(super) fn open_within(&self, times: (i64, i64), (least, greatest): (i64, i64)) -> Option<(i64, i64)> {
         let open = self.open_times();
         let (low, high) = (times.0.max(open.0).max(least), times.1.min(open.1).min(greatest));
         (low <= high).then_some((low, high))
@@ -205,7 +220,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     pub async fn buckets(&self, search: &BucketSearch) -> Result<Option<Decoded>, EngineError> {
         let Some(shape) = self.shape(search) else { return Ok(None) };
         let Some((least, greatest)) = self.reader.row_group(self.row_group).time else { return Ok(None) };
-        if !has_buckets(search.buckets.grid, least, greatest) {
+        if !search.has_buckets((least, greatest)) {
             return Ok(None);
         }
         let Some(times) = search.open_within(shape.times, (least, greatest)) else {
@@ -227,7 +242,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             return Ok(None);
         }
         let mut ids = vec![0; runs.len()];
-        for (run, id) in chosen.set_indices().zip(search.groups.borrow_mut().keys(&keys, count).map_err(flaw)?) {
+        for (run, id) in chosen.set_indices().zip(search.key_ids(&keys, count)?) {
             ids[run] = id;
         }
         let series = Chosen { runs: &runs, chosen: &chosen, ids: &ids };

@@ -1,37 +1,83 @@
-//! The visible rows of a row group, still encoded. They own their bytes, so any thread can decode them.
+//! The visible rows of a row group, still encoded. They own their bytes, so any thread can decode them. A plan decodes
+//! a column when it needs it, and only for the rows that its conditions have left.
 
-use arrow::array::ArrayRef;
+use std::ops::Range;
 
-use super::predicate::PASSING_SHARE_MAX;
+use arrow::array::{Array, ArrayRef, UInt32Array};
+use arrow::compute::take;
+
 use super::ranges::RowRanges;
-use super::within::within;
-use crate::error::EngineError;
-use crate::scan::Bound;
-use crate::segment::CopiedPages;
+use crate::error::{EngineError, flaw};
+use crate::segment::SharedPage;
 
+/// Rows of a vector for each picked one from which skipping blocks saves more than the list of ranges costs.
+const SPARSE_ROWS_MIN: usize = 64;
+
+/// The rows are numbered from 0, without gaps.
 pub struct EncodedRows {
-    pub(crate) pages: CopiedPages,
-    pub(super) rows: RowRanges,
-    /// Bounds for pruning, whose columns are indices of the pages.
-    pub(super) bounds: Vec<Bound>,
+    pages: Vec<SharedPage>,
+    rows: RowRanges,
+    /// The number of the first row of each range, and then the number of all rows.
+    starts: Vec<usize>,
 }
 
 impl EncodedRows {
-    /// The columns and their length. Rows outside of a strict bound are dropped before other columns are decoded.
-    pub fn decode(self) -> Result<(Vec<ArrayRef>, usize), EngineError> {
-        let Self { pages, mut rows, bounds } = self;
-        let mut decoded = vec![None; pages.columns.len()];
-        for bound in bounds {
-            let values = pages.decode(bound.column, rows.as_slice())?;
-            let passing = within(&values, &pages.columns[bound.column].sql_type, &bound).rows;
-            decoded[bound.column] = Some(values);
-            if passing.count_set_bits() as f64 <= passing.len() as f64 * PASSING_SHARE_MAX {
-                rows = rows.keep(&passing);
-                decoded.fill(None);
+    pub(super) fn new(pages: Vec<SharedPage>, rows: RowRanges) -> Self {
+        let mut starts = vec![0];
+        rows.as_slice().iter().for_each(|range| starts.push(starts[starts.len() - 1] + range.len()));
+        Self { pages, rows, starts }
+    }
+
+    #[must_use]
+    pub fn row_count(&self) -> usize {
+        self.starts[self.starts.len() - 1]
+    }
+
+    /// The mean size of a row's widest value, as it is encoded.
+    #[must_use]
+    pub fn value_bytes(&self) -> usize {
+        self.pages.iter().map(SharedPage::row_bytes).max().unwrap_or(0)
+    }
+
+    /// The estimated size of a row's decoded strings.
+    #[must_use]
+    pub fn string_bytes(&self) -> usize {
+        self.pages.iter().map(|page| page.decoded_row_bytes(self.rows.as_slice())).sum()
+    }
+
+    /// A range with all values of a column of integers or decimals; `None` if one may be NULL.
+    #[must_use]
+    pub fn value_range(&self, column: usize) -> Option<(i64, i64)> {
+        self.pages[column].value_range
+    }
+
+    /// A vector of a column in its [compact form](SharedPage). `picked` has ascending positions within the vector.
+    pub fn decode(
+        &self,
+        column: usize,
+        vector: Range<usize>,
+        picked: Option<&UInt32Array>,
+    ) -> Result<ArrayRef, EngineError> {
+        let page = &self.pages[column];
+        let all = match (page.decode_whole(self.rows.as_slice())?, picked) {
+            (Some(whole), _) => whole.slice(vector.start, vector.len()),
+            (None, Some(picked)) if page.has_plain_strings() || picked.len() * SPARSE_ROWS_MIN <= vector.len() => {
+                let rows = picked.values().iter().map(|at| self.stored_row(vector.start + *at as usize));
+                return page.decode_part(rows.map(|row| row..row + 1).collect::<RowRanges>().as_slice());
             }
+            (None, _) => {
+                let hull = self.stored_row(vector.start)..self.stored_row(vector.end - 1) + 1;
+                page.decode_part(&self.rows.within(hull).collect::<Vec<_>>())?
+            }
+        };
+        match picked {
+            Some(picked) => take(&all, picked, None).map_err(flaw),
+            None => Ok(all),
         }
-        let column =
-            |(at, known): (usize, Option<ArrayRef>)| known.map_or_else(|| pages.decode(at, rows.as_slice()), Ok);
-        Ok((decoded.into_iter().enumerate().map(column).collect::<Result<_, _>>()?, rows.count()))
+    }
+
+    fn stored_row(&self, number: usize) -> usize {
+        let range = self.starts.partition_point(|start| *start <= number) - 1;
+        self.rows.as_slice()[range].start + number - self.starts[range]
     }
 }

@@ -29,14 +29,18 @@ mod tails;
 mod buckets;
 mod key_rows;
 mod strips;
+mod series_index;
+mod memory_scan;
 
 pub use buckets::{BucketSearch, GroupMemory};
 pub use cache::{LEAF_CACHE_BYTES_MAX, LeafCache};
 pub use encoded_rows::EncodedRows;
 pub use groups::GroupStates;
+pub use memory_scan::{MemoryRequest, MemoryScan, NumberedBatch};
 pub(crate) use newest::Newest;
 pub use predicate::{SeriesPredicate, SeriesTest};
 pub use row_group::{Found, RowGroupScan};
+pub use series_index::SeriesIndex;
 pub(crate) use strips::{Lie, Load, SortedBy, Strips, times_sorted};
 pub(crate) use within::within;
 
@@ -52,6 +56,17 @@ pub enum Want {
     /// Aggregates of groups, and the rows that none of them covers. The bounds and the search's predicate must be the
     /// whole predicate.
     Buckets(Rc<BucketSearch>),
+}
+
+impl Want {
+    pub(crate) fn predicates(&self) -> &[SeriesPredicate] {
+        match self {
+            Self::Rows(predicates) => predicates,
+            Self::Series(search) => &search.predicates,
+            Self::Buckets(search) => search.predicate.as_slice(),
+            Self::Facts(_) => &[],
+        }
+    }
 }
 
 impl Default for Want {

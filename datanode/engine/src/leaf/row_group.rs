@@ -29,6 +29,9 @@ use crate::pace::breathe;
 use crate::scan::{Bound, Ends, Series, Value};
 use crate::segment::{RowGroupRows, SegmentReader};
 
+/// Rows stay encoded if they are at least 1 / 4 of their row group. A tail covers no more.
+const ENCODED_PART: usize = 4;
+
 pub struct RowGroupScan<'a, F: DiskFile> {
     pub reader: &'a Rc<SegmentReader<F>>,
     /// A row group that its zone maps do not exclude.
@@ -167,11 +170,24 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     /// Those of the rows that bounds and predicates leave, and the series directory if it was needed.
     async fn narrow(
         &self,
-        mut rows: RowRanges,
+        rows: RowRanges,
         columns: &[Column],
         predicates: &[SeriesPredicate],
         known: Option<&Rc<Runs>>,
     ) -> Result<(Narrowed, Option<Rc<Runs>>), EngineError> {
+        let (mut left, runs, by_row) = self.narrow_by_directories(rows, predicates, known).await?;
+        self.narrow_by_predicates(&mut left, columns, predicates).await?;
+        self.narrow_by_row(&mut left, by_row).await?;
+        Ok((left, runs))
+    }
+
+    /// Narrows the rows by series and time. Also returns the bounds that are left.
+    async fn narrow_by_directories(
+        &self,
+        mut rows: RowRanges,
+        predicates: &[SeriesPredicate],
+        known: Option<&Rc<Runs>>,
+    ) -> Result<(Narrowed, Option<Rc<Runs>>, Vec<ColumnBound<'_>>), EngineError> {
         let mut loaded = Loaded::default();
         let open = self.open_bounds();
         let (by_series, by_row) = self.split_bounds(&open);
@@ -191,9 +207,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let mut left =
             Narrowed { rows, columns: Loaded { bytes_read: loaded.bytes_read, ..Loaded::default() }, is_exact };
         let by_row = self.narrow_by_time(&mut left, by_row).await?;
-        self.narrow_by_predicates(&mut left, columns, predicates).await?;
-        self.narrow_by_row(&mut left, by_row).await?;
-        Ok((left, runs))
+        Ok((left, runs, by_row))
     }
 
     /// The predicates that the series directory can answer, with the positions of their columns in it.
@@ -207,30 +221,41 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         predicates.iter().filter_map(|predicate| Some((predicate, places(predicate)?))).collect()
     }
 
-    /// The row group for another thread; `None` if directories or commit timestamps select its rows.
+    /// Like [`Self::rows`], but many rows stay encoded, narrowed only by series and time. Tails and directories decode
+    /// few rows faster.
     pub async fn encoded(
         &self,
         columns: &[Column],
         predicates: &[SeriesPredicate],
-    ) -> Result<Option<EncodedRows>, EngineError> {
-        let open = self.open_bounds();
-        let (by_series, by_row) = self.split_bounds(&open);
-        let (by_time, by_row) = self.split_time_bounds(by_row.into_iter());
-        if !self.is_all_committed()
-            || !by_series.is_empty()
-            || !by_time.is_empty()
-            || !self.judges(predicates).is_empty()
-        {
-            return Ok(None);
+    ) -> Result<(Found, Option<EncodedRows>), EngineError> {
+        let (mut left, runs, by_row) =
+            self.narrow_by_directories(RowRanges::all(self.row_count()), predicates, None).await?;
+        if left.rows.count() * ENCODED_PART < self.row_count() {
+            self.narrow_by_predicates(&mut left, columns, predicates).await?;
+            self.narrow_by_row(&mut left, by_row).await?;
+            return Ok((self.gather(columns, runs.as_deref(), left).await?, None));
         }
-        let placed = |(bounded, bound): ColumnBound<'_>| {
-            Some(Bound { column: columns.iter().position(|column| column.id == bounded.id)?, ..bound.clone() })
-        };
-        Ok(Some(EncodedRows {
-            pages: self.reader.copy_pages(self.row_group, columns).await?,
-            rows: RowRanges::all_except(self.row_count(), self.hidden.as_deref().unwrap_or_default()),
-            bounds: by_row.into_iter().filter_map(placed).collect(),
-        }))
+        self.hide_unseen(&mut left).await?;
+        let (pages, bytes_read) = self.reader.share_pages(self.row_group, columns).await?;
+        let found =
+            Found { columns: Vec::new(), rows: 0, is_exact: false, bytes_read: left.columns.bytes_read + bytes_read };
+        Ok((found, Some(EncodedRows::new(pages, left.rows))))
+    }
+
+    /// Whether reading all pages at most doubles the I/O of a scan whose conditions leave no row.
+    pub fn is_cheap_to_load(&self, columns: &[Column], predicates: &[SeriesPredicate]) -> bool {
+        let bounded = self.open_bounds().into_iter().map(|bound| bound.column);
+        let tested = bounded.chain(predicates.iter().flat_map(|predicate| predicate.columns.iter().copied()));
+        let tested: Vec<ColumnId> = tested.filter_map(|at| Some(self.schema.columns.get(at)?.id)).collect();
+        let (mut tested_bytes, mut other_bytes) = (0, 0);
+        for column in columns {
+            match self.reader.page_size(self.row_group, column.id) {
+                (bytes, _) if tested.contains(&column.id) => tested_bytes += bytes,
+                (bytes, false) => other_bytes += bytes,
+                (_, true) => {}
+            }
+        }
+        tested.is_empty() || other_bytes <= tested_bytes
     }
 
     /// Columns whose pages [`Self::rows`] reads first. The others are read only after bounds have narrowed the rows.
@@ -341,7 +366,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// The rows that may satisfy a predicate on `columns`; `None` if it fails, or if its test would save nothing.
-    /// A text is tested only through its dictionary, each entry once.
+    /// Each entry of a dictionary is tested once.
     async fn passing(
         &self,
         left: &mut Narrowed,
@@ -362,7 +387,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         }
         let is_unread =
             |column: &Column| left.columns.get(column.id).is_none() && columns.iter().all(|of| of.id != column.id);
-        if !wanted.iter().any(is_unread) || !columns.iter().all(|column| column.sql_type.arrow().is_primitive()) {
+        if !wanted.iter().any(is_unread) {
             return Ok(None);
         }
         self.load_rows(columns, left).await?;
@@ -745,7 +770,7 @@ fn time_range(bounds: &[(&Column, &Bound)]) -> (i64, i64) {
 }
 
 /// Range of a bound on time, both ends included; `None` when an end is no time.
-fn ends_of(bound: &Bound) -> Option<(i64, i64)> {
+pub(super) fn ends_of(bound: &Bound) -> Option<(i64, i64)> {
     let end = |end: &Option<Value>, open| match end {
         None => Some(open),
         Some(Value::Int(time)) => Some(*time),

@@ -65,7 +65,11 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
 }
 
 /// Those of the selected series whose `keys` pass; `None` if the predicate fails.
-async fn passing(predicate: &SeriesPredicate, keys: &[ArrayRef], selected: &BooleanBuffer) -> Option<BooleanBuffer> {
+pub(super) async fn passing(
+    predicate: &SeriesPredicate,
+    keys: &[ArrayRef],
+    selected: &BooleanBuffer,
+) -> Option<BooleanBuffer> {
     let answers = predicate.test_in_steps(keys).await?;
     let mut passed = BooleanBufferBuilder::new(selected.len());
     passed.append_n(selected.len(), false);

@@ -113,7 +113,7 @@ fn values_bytes_max(sql_type: &SqlType, rows: usize) -> usize {
 }
 
 /// Texts or binary values as an Arrow array.
-fn bytes_array(decoded: Decoded, sql_type: &SqlType, nulls: Option<NullBuffer>) -> Result<ArrayRef, Flaw> {
+pub(super) fn bytes_array(decoded: Decoded, sql_type: &SqlType, nulls: Option<NullBuffer>) -> Result<ArrayRef, Flaw> {
     let is_fitting = nulls.as_ref().is_none_or(|nulls| nulls.len() + 1 == decoded.offsets.len())
         && decoded.offsets.last().is_some_and(|end| *end as usize == decoded.bytes.len());
     if *sql_type == SqlType::Numeric(None) {

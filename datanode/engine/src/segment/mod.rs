@@ -26,7 +26,7 @@ mod page_cache;
 mod piece_writer;
 mod reader;
 
-mod copied_pages;
+mod shared_page;
 mod piece_reader;
 mod search;
 mod relabel;
@@ -39,7 +39,6 @@ mod arbitrary;
 mod tests;
 
 pub use arbitrary::{decode_arbitrary, footer_arbitrary, pieces_arbitrary, round_trip_arbitrary, segment_arbitrary};
-pub use copied_pages::CopiedPages;
 pub use decode::Terms;
 pub(crate) use encode::ColumnEncoder;
 pub use footer::SegmentSummary;
@@ -47,6 +46,7 @@ pub use page_cache::{FilePages, PageCache, PageCacheFigures, ReadAhead};
 pub use pieces::{PieceColumn, Pieces};
 pub use reader::{Commits, RowGroup, RowGroupRows, SegmentExpectation, SegmentReader};
 pub use relabel::{Label, Relabel};
+pub use shared_page::SharedPage;
 pub use statistics::ZoneStatistics;
 pub use writer::{SegmentLimits, SegmentRows, SegmentSpec, write};
 

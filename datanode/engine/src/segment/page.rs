@@ -4,6 +4,7 @@
 //! Layout: "Pages" in `docs/internals/format/segment.md`.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use meridian_proto::ids::{ChunkId, SegmentId};
 use zstd::bulk::Compressor;
@@ -130,6 +131,24 @@ pub fn unframe<'a>(page: &'a [u8], rows: usize, values_max: usize) -> Result<Par
     let values = part(input.take(value_bytes)?, flags & VALUES_ZSTD != 0, values_raw)?;
     input.finish()?;
     Ok(Parts { encoding, mask, values })
+}
+
+/// The size of a page's values before zstd, by its header alone.
+pub fn value_bytes(page: &[u8]) -> usize {
+    page.get(16..).and_then(<[u8]>::first_chunk).map_or(0, |bytes| u32::from_le_bytes(*bytes) as usize)
+}
+
+pub fn has_zstd(page: &[u8]) -> bool {
+    page.get(1).is_some_and(|flags| flags & (MASK_ZSTD | VALUES_ZSTD) != 0)
+}
+
+/// The same page without zstd, so that it can be read in parts.
+pub fn decompressed(page: &[u8], rows: usize) -> Result<Arc<[u8]>, Flaw> {
+    let Parts { mask, values, .. } = unframe(page, rows, DECODED_BYTES_MAX)?;
+    let mask = mask.unwrap_or_default();
+    let lengths = [rows, mask.len(), values.len(), values.len()].map(|length| (length as u32).to_le_bytes());
+    let head = [page[0], page[1] & NULLS, 0, 0];
+    Ok([&head, lengths.as_flattened(), &mask, &values].concat().into())
 }
 
 /// One part of a page, which has `raw` bytes when decompressed.

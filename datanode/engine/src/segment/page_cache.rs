@@ -10,6 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -30,7 +31,9 @@ const USES_MAX: usize = 4 * COUNTERS;
 #[derive(Clone)]
 pub enum Held {
     /// Stored bytes without their checksum.
-    Stored(Rc<[u8]>),
+    Stored(Arc<[u8]>),
+    /// A page without its zstd. It only borrows spare room, and gives way to any other page.
+    Decompressed(Arc<[u8]>),
     Pieces(Rc<Pieces>),
     PieceColumn(Rc<PieceColumn>),
 }
@@ -38,7 +41,7 @@ pub enum Held {
 impl Held {
     fn bytes(&self) -> usize {
         match self {
-            Self::Stored(page) => page.len(),
+            Self::Stored(page) | Self::Decompressed(page) => page.len(),
             Self::Pieces(pieces) => pieces.memory_bytes(),
             Self::PieceColumn(column) => column.memory_bytes(),
         }
@@ -116,7 +119,7 @@ impl PageCache {
         while self.bytes.get() + bytes > self.bytes_max {
             let Some(oldest) = self.oldest() else { return false };
             let uses = self.uses.borrow();
-            if uses.of(key) <= uses.of(oldest.key()) {
+            if uses.of(key) <= uses.of(oldest.key()) && !matches!(oldest.held, Held::Decompressed(_)) {
                 self.clock.borrow_mut().push_back(Rc::downgrade(&oldest));
                 return false;
             }
@@ -159,7 +162,7 @@ pub struct FilePages {
     entries: RefCell<ByOffset<Rc<Entry>>>,
     /// Stored pages that a scan will request next. The scan limits their size; the cache's budget does not include
     /// them.
-    ahead: RefCell<ByOffset<Rc<[u8]>>>,
+    ahead: RefCell<ByOffset<Arc<[u8]>>>,
 }
 
 type ByOffset<T> = HashMap<u64, T, BuildHasherDefault<OffsetHasher>>;
@@ -220,14 +223,25 @@ impl FilePages {
         self.entries.borrow_mut().insert(offset, entry);
     }
 
+    /// Whether a page of this size would be cached, and leave as much room as the largest page needs.
+    pub fn has_spare_room(&self, bytes: usize) -> bool {
+        let large = self.cache.bytes_max / LARGE_PART;
+        bytes <= large / 2 && self.cache.bytes.get() + bytes + large <= self.cache.bytes_max
+    }
+
+    /// Whether the page is cached, and not only read ahead.
+    pub fn has_entry(&self, offset: u64) -> bool {
+        self.entries.borrow().contains_key(&offset)
+    }
+
     /// Whether the page is cached, without counting this as a use.
     pub fn has(&self, offset: u64) -> bool {
-        self.entries.borrow().contains_key(&offset) || self.ahead.borrow().contains_key(&offset)
+        self.has_entry(offset) || self.ahead.borrow().contains_key(&offset)
     }
 
     /// Keeps pages with verified checksums until they are requested or the result is dropped.
     #[must_use]
-    pub fn hold_ahead(&self, pages: Vec<(u64, Rc<[u8]>)>) -> ReadAhead {
+    pub fn hold_ahead(&self, pages: Vec<(u64, Arc<[u8]>)>) -> ReadAhead {
         let offsets = pages.iter().map(|(offset, _)| *offset).collect();
         self.ahead.borrow_mut().extend(pages);
         ReadAhead { file: Weak::clone(&self.me), offsets }
@@ -351,6 +365,19 @@ mod tests {
     }
 
     #[test]
+    fn decompressed_pages_give_way_however_often_they_are_read() {
+        let cache = cache_of(100);
+        let (spare, other) = (cache.file(), cache.file());
+        for number in (0..).take_while(|_| spare.has_spare_room(PAGE_BYTES)) {
+            spare.put(number, &Held::Decompressed(vec![7; PAGE_BYTES].into()));
+            assert!((0..5).all(|_| ask(&spare, number)));
+        }
+        assert!(spare.has(80) && !spare.has(90));
+        (0..100).for_each(|number| _ = ask(&other, number));
+        assert!((0..100).filter(|number| other.has(*number)).count() > 80);
+    }
+
+    #[test]
     fn new_favourites_take_the_place_of_old_ones() {
         let cache = cache_of(100);
         let (old, new) = (cache.file(), cache.file());
@@ -382,8 +409,8 @@ mod tests {
     fn pages_read_ahead_are_there_until_they_are_asked_for_or_given_up() {
         // The cache itself has no room.
         let file = cache_of(0).file();
-        let page: Rc<[u8]> = vec![7; PAGE_BYTES].into();
-        let ahead = file.hold_ahead(vec![(1, Rc::clone(&page)), (2, Rc::clone(&page))]);
+        let page: Arc<[u8]> = vec![7; PAGE_BYTES].into();
+        let ahead = file.hold_ahead(vec![(1, Arc::clone(&page)), (2, Arc::clone(&page))]);
         assert!(file.has(1) && file.has(2));
         assert!(matches!(file.get(1), Some(Held::Stored(held)) if held == page));
         assert!(file.get(1).is_none(), "asked for");

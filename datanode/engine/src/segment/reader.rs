@@ -539,8 +539,16 @@ impl<F: DiskFile> SegmentReader<F> {
         let mut stored = StoredPages { pages: Vec::with_capacity(pages.len()), bytes_read: 0 };
         let mut missing = Vec::new();
         for page in pages.iter().copied() {
+            let is_reread = is_kept && self.cache.as_ref().is_some_and(|cache| cache.has_entry(page.offset));
             match self.held(page) {
-                Some(Held::Stored(bytes)) => stored.pages.push((page.offset, StoredPage::Held(bytes))),
+                Some(Held::Stored(bytes)) if is_reread && page::has_zstd(&bytes) => {
+                    stored
+                        .pages
+                        .push((page.offset, StoredPage::Held(self.cache_decompressed(page, &bytes).unwrap_or(bytes))));
+                }
+                Some(Held::Stored(bytes) | Held::Decompressed(bytes)) => {
+                    stored.pages.push((page.offset, StoredPage::Held(bytes)))
+                }
                 _ => missing.push(page),
             }
         }
@@ -558,6 +566,22 @@ impl<F: DiskFile> SegmentReader<F> {
         }
         stored.pages.sort_unstable_by_key(|(offset, _)| *offset);
         Ok(stored)
+    }
+
+    /// zstd takes most of the time of a scan of long strings, and a single row costs its whole page.
+    fn cache_decompressed(&self, place: PagePlace, stored: &[u8]) -> Option<Arc<[u8]>> {
+        let What::Column { row_group, .. } = place.what else { return None };
+        let cache = self.cache.as_ref().filter(|cache| cache.has_spare_room(page::value_bytes(stored)))?;
+        let page = page::decompressed(stored, self.row_group(row_group).rows).ok()?;
+        cache.put(place.offset, &Held::Decompressed(Arc::clone(&page)));
+        Some(page)
+    }
+
+    /// The stored size of a column's page, and whether reading it needs no I/O.
+    pub fn page_size(&self, row_group: usize, column: ColumnId) -> (usize, bool) {
+        let Some(at) = self.position_of(column) else { return (0, true) };
+        let page = &self.footer.get().row_groups[row_group].pages[at];
+        (page.bytes.to_native() as usize, self.cache.as_ref().is_some_and(|cache| cache.has(page.offset.to_native())))
     }
 
     /// Verifies the page that begins at `start` of the bytes; returns where its contents end and its checksum begins.
@@ -682,11 +706,19 @@ pub(super) struct StoredPages {
 }
 
 enum StoredPage {
-    Held(Rc<[u8]>),
+    Held(Arc<[u8]>),
     Read(Rc<ReadBuffer>, Range<usize>),
 }
 
 impl StoredPages {
+    /// One of the requested pages, for any thread.
+    pub(super) fn share(&self, page: PagePlace) -> Arc<[u8]> {
+        match self.pages.binary_search_by_key(&page.offset, |(offset, _)| *offset).map(|at| &self.pages[at].1) {
+            Ok(StoredPage::Held(bytes)) => Arc::clone(bytes),
+            _ => self.get(page).into(),
+        }
+    }
+
     /// One of the requested pages.
     pub(super) fn get(&self, page: PagePlace) -> &[u8] {
         match self.pages.binary_search_by_key(&page.offset, |(offset, _)| *offset).map(|at| &self.pages[at].1) {

@@ -28,7 +28,7 @@ use crate::index::Sought;
 use crate::keys::SeriesTracker;
 use crate::layout;
 use crate::manifest::{CompressionV2, ManifestV3, Versions};
-use crate::memtable::{Frozen, Memtable, Reading, VisibleRows};
+use crate::memtable::{Frozen, MemoryRows, Memtable, Reading};
 use crate::pace::executor;
 use crate::record::SpecBody;
 use crate::replica::{Replica, ReplicaState};
@@ -295,13 +295,16 @@ impl<D: Disk> ChunkState<D> {
         (scan, view): (&Scan, &View),
         columns: &[usize],
         sought: Option<&Sought>,
-    ) -> Result<(Vec<VisibleRows>, u64), ArrowError> {
+        series: &[usize],
+    ) -> Result<(MemoryRows, u64), ArrowError> {
         let (bounds, deletions, skipped) = (&scan.bounds, &self.replica.state().deletions, Cell::new(0));
         let (schema, time) = (&self.schema, self.sort.time);
         let reading = Reading { view, columns, bounds, sought, skipped, deletions, schema, time };
-        let frozen = self.frozen.as_ref().map(|frozen| frozen.contents.visible(&reading, |of| frozen.outcome(of)));
-        let mut rows = frozen.transpose()?.unwrap_or_default();
-        rows.extend(self.memtable.contents().visible(&reading, |_| Outcome::Undecided)?);
+        let mut rows = MemoryRows::default();
+        if let Some(frozen) = &self.frozen {
+            frozen.contents.add_visible(&reading, series, |of| frozen.outcome(of), &mut rows)?;
+        }
+        self.memtable.contents().add_visible(&reading, series, |_| Outcome::Undecided, &mut rows)?;
         let all = self.memtable.rows() + self.frozen.as_ref().map_or(0, Frozen::rows);
         Ok((rows, all.saturating_sub(reading.skipped.get() as u64)))
     }

@@ -48,6 +48,8 @@ const PICKED_PART: usize = 64;
 const SMALL_PART: u64 = 8;
 /// Rows that scans must have read of a memtable before its early flush. They cost more than the flush's files.
 const HOT_ROWS_READ_MIN: u64 = 128 << 10;
+/// Times that scans must have read each of its rows, in the mean. Sorting and encoding a row costs as much.
+const HOT_READS: u64 = 4;
 /// Least size of an early flush: one batch of a scan. A segment with fewer rows is no faster to read.
 const HOT_ROWS_MIN: usize = 8192;
 /// Least age of the rows in an early flush, which bounds the rate of a chunk's new segments.
@@ -216,9 +218,9 @@ impl<D: Disk> Inner<D> {
         })
     }
 
-    /// Rows that queries keep reading one by one are flushed early: only segments have a directory of their series.
+    /// Rows that queries keep reading one by one are flushed early: only segments have statistics of their series.
     fn flush_age_of(&self, state: &ChunkState<D>) -> Duration {
-        let is_hot = state.memtable.rows_read() >= HOT_ROWS_READ_MIN
+        let is_hot = state.memtable.rows_read() >= HOT_ROWS_READ_MIN.max(HOT_READS * state.memtable.rows())
             && state.memtable.committed_rows() >= HOT_ROWS_MIN
             && !self.order_of(state).segment_by.is_empty();
         if is_hot { HOT_AGE.min(self.options.flush_age) } else { self.options.flush_age }

@@ -34,7 +34,7 @@ use super::piece::Piece;
 use super::stream::{row_bytes, rows as flaw};
 use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
-use crate::leaf::{LeafCache, SeriesPredicate, SortedBy};
+use crate::leaf::{LeafCache, SeriesPredicate, SortedBy, Want};
 use crate::order::Keys;
 use crate::pace::{self, breathe};
 use crate::scan::{BATCH_ROWS_MAX, Scan, ScanStatistics, SortColumn};
@@ -67,6 +67,8 @@ pub struct SortedScan {
 
 pub struct SortedStream<D: Disk = LocalDisk> {
     reading: Reading<D>,
+    /// The chunks, until the first read makes them sources.
+    unopened: Vec<Part<D>>,
     sources: Vec<Source<D>>,
     /// Sources that have rows left, by the least key that each may have.
     least: BinaryHeap<Reverse<(Key, usize)>>,
@@ -131,7 +133,7 @@ impl<D: Disk> SortedStream<D> {
             sorted_by: Rc::new(sorted_by),
             projected: Arc::new(Schema::new(fields.collect::<Vec<_>>())),
             row_bytes: row_bytes(&first.columns),
-            parts: parts.into_iter().map(Rc::new).collect(),
+            parts: Vec::new(),
             held: ScanMemory::new(&inner.scan_budget),
             permit: None,
             waiting_bytes: 0,
@@ -140,8 +142,9 @@ impl<D: Disk> SortedStream<D> {
             statistics: ScanStatistics::default(),
         };
         let batch_rows = scan.scans[0].batch_rows.clamp(1, BATCH_ROWS_MAX);
-        let mut stream = Self {
+        Ok(Self {
             reading,
+            unopened: parts,
             sources: Vec::new(),
             least: BinaryHeap::new(),
             ahead: None,
@@ -150,11 +153,7 @@ impl<D: Disk> SortedStream<D> {
             ready: VecDeque::new(),
             batch_rows,
             target_rows: FIRST_ROWS.min(batch_rows),
-        };
-        for part in stream.reading.parts.clone() {
-            stream.add_part(&part)?;
-        }
-        Ok(stream)
+        })
     }
 
     /// Counts the stream's memory as part of a larger scan's.
@@ -180,6 +179,11 @@ impl<D: Disk> SortedStream<D> {
     }
 
     async fn advance(&mut self) -> Option<Result<RecordBatch, Refusal>> {
+        for part in std::mem::take(&mut self.unopened) {
+            if let Err(refusal) = self.add_part(part).await {
+                return Some(Err(self.give_up(refusal)));
+            }
+        }
         let mut steps = 0;
         loop {
             breathe().await;
@@ -212,7 +216,10 @@ impl<D: Disk> SortedStream<D> {
         self.reading.statistics
     }
 
-    fn add_part(&mut self, part: &Rc<Part<D>>) -> Result<(), Refusal> {
+    async fn add_part(&mut self, mut part: Part<D>) -> Result<(), Refusal> {
+        part.read_indexes(&Want::Rows(Rc::clone(&self.reading.predicates))).await?;
+        let part = &Rc::new(part);
+        self.reading.parts.push(Rc::clone(part));
         let (segments, unseen) = part.segments();
         self.reading.statistics.segments_pruned += unseen;
         for segment in segments {

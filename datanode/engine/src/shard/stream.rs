@@ -25,23 +25,24 @@ use super::piece::Piece;
 use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
 use crate::index::Sought;
-use crate::leaf::{EncodedRows, LeafCache, SeriesPredicate, Want};
-use crate::memtable::VisibleRows;
-use crate::pace::{self, breathe};
-use crate::scan::{BATCH_ROWS_MAX, Bound, Scan, ScanStatistics};
+use crate::leaf::{EncodedRows, LeafCache, MemoryRequest, RowGroupScan, SeriesPredicate, Want};
+use crate::memtable::{MemoryRows, VisibleRows};
+use crate::pace::breathe;
+use crate::scan::{BATCH_ROWS_MAX, Bound, Scan, ScanStatistics, paced_batch_rows};
 use crate::segment::ReadAhead;
 use crate::statistics::Facts;
 use crate::visibility::View;
 
 /// Batches with fewer rows are joined with the next ones.
 const SMALL_ROWS: usize = 256;
-/// Most rows of a batch while somebody waits for a write: the plan's work on a longer batch would delay the write.
-const ROWS_BESIDE_WRITES: usize = 2048;
 /// Reads without a result after which an empty batch is returned: some 10 ms.
 const STEPS_MAX: usize = 16;
 /// Rows of a row group, beyond two for each sought value, that are tested for deletions one by one. With more, all rows
 /// of the row group are matched with the deletions, and later readers use the result.
 const TESTED_ROWS_MAX: usize = 64;
+
+/// Row groups after one with matches whose pages are all read before any condition is tested.
+const WHOLE_READS: usize = 32;
 
 pub struct ScanStream<D: Disk = LocalDisk> {
     disk: D,
@@ -76,14 +77,20 @@ pub struct ScanStream<D: Disk = LocalDisk> {
     is_drained: bool,
     /// Visible and projected rows that were not returned yet.
     ready: VecDeque<RecordBatch>,
+    /// Rows in memory, until the first read has asked their series indexes.
+    unread_memory: Option<MemoryRows>,
     /// Rows in memory, the next batch last.
     memory: Vec<VisibleRows>,
+    /// Whether a segment would spare the scan some of the work on these rows.
+    reads_series: bool,
     top: Option<TopScan<D>>,
     facts: Option<Facts>,
     /// One of so many row groups is read.
     step: u64,
-    /// Reads without a result after which an empty batch is returned.
-    steps_max: usize,
+    defers_decoding: bool,
+    encoded: Option<EncodedRows>,
+    /// Row groups for which all pages are read at once, since an earlier one has needed them all.
+    whole_reads_left: usize,
     /// Row groups that were read or skipped for a sample.
     passed: u64,
     statistics: ScanStatistics,
@@ -104,13 +111,16 @@ impl<D: Disk> ScanStream<D> {
         });
         let deletions = state.chunk_deletions();
         let sought = inner.indexes_of(state.table).sought(&scan, &state.common_sort(), &schema);
+        let request = MemoryRequest { schema: &schema, columns: &scan.columns, bounds: &scan.bounds, want: &want };
+        let series = inner.series_for(&state, request);
         drop(state);
-        let in_memory =
-            |state: &mut ChunkState<D>| state.visible_in_memory((&scan, &view), &scan.columns, sought.as_ref());
-        let (mut memory, rows_scanned) = inner.counting(&chunk, in_memory).map_err(rows)?;
+        let in_memory = |state: &mut ChunkState<D>| {
+            state.visible_in_memory((&scan, &view), &scan.columns, sought.as_ref(), &series)
+        };
+        let (memory, rows_scanned) = inner.counting(&chunk, in_memory).map_err(rows)?;
         let statistics =
             ScanStatistics { rows_scanned, segments_pruned: unseen.len() as u64, ..ScanStatistics::default() };
-        memory.reverse();
+        let reads_series = !series.is_empty() || !matches!(want, Want::Rows(_));
         Ok(Self {
             disk: inner.disk.clone(),
             cluster: inner.options.cluster,
@@ -137,10 +147,14 @@ impl<D: Disk> ScanStream<D> {
             ahead: None,
             is_drained: false,
             step: 1,
-            steps_max: STEPS_MAX,
+            defers_decoding: false,
+            encoded: None,
+            whole_reads_left: 0,
             passed: 0,
             ready: VecDeque::new(),
-            memory,
+            unread_memory: Some(memory),
+            memory: Vec::new(),
+            reads_series,
             top: None,
             statistics,
         })
@@ -157,14 +171,13 @@ impl<D: Disk> ScanStream<D> {
     pub fn sampled(mut self, step: u64, place: u64) -> Self {
         self.step = step.max(1);
         self.passed = phase_of(place, self.step);
-        let memory = std::mem::take(&mut self.memory);
-        self.memory = memory.into_iter().filter(|_| self.is_sampled()).collect();
         self
     }
 
-    /// Makes [`Self::next`] return after each read, so that the caller can keep other threads busy.
-    pub fn return_after_each_read(&mut self) {
-        self.steps_max = 1;
+    /// Lets the scan leave row groups encoded. The caller must call [`Self::take_encoded`] after each batch.
+    pub fn defer_decoding(&mut self) {
+        // A top-N by time reads a row group in two parts, and relies on the bounds to keep them apart.
+        self.defers_decoding = self.top.is_none();
     }
 
     fn is_sampled(&mut self) -> bool {
@@ -191,14 +204,17 @@ impl<D: Disk> ScanStream<D> {
         loop {
             breathe().await;
             // A top-N needs its rows to tighten its bound.
-            let enough = self.is_drained || self.top.is_some() || self.ready_rows() >= SMALL_ROWS.min(self.batch_rows);
+            let enough = self.is_drained
+                || self.encoded.is_some()
+                || self.top.is_some()
+                || self.ready_rows() >= SMALL_ROWS.min(self.batch_rows);
             if enough && let Some(batch) = self.take_ready() {
                 return Some(batch.map_err(|error| rows(error).into()));
             }
             if self.is_drained {
                 return None;
             }
-            if steps == self.steps_max {
+            if steps == STEPS_MAX || self.encoded.is_some() {
                 return Some(Ok(RecordBatch::new_empty(self.projected.clone())));
             }
             steps += 1;
@@ -224,28 +240,13 @@ impl<D: Disk> ScanStream<D> {
 
     /// Memory for a further thread: one decoded row group, and as much for the encoded ones that wait.
     #[must_use]
-    pub fn reserve_for_thread(&self) -> Option<Permit> {
-        let piece = self.pieces.get(1).filter(|_| self.sought.is_none())?;
-        self.held.take_spare(2 * piece.reader.row_group(piece.row_group).rows * self.row_bytes)
+    pub fn reserve_for_thread(&self, rows: usize) -> Option<Permit> {
+        self.held.take_spare(2 * rows * self.row_bytes)
     }
 
-    /// Takes a row group out of a scan of plain rows, for another thread. `None` if none is worth that now.
-    pub async fn take_encoded(&mut self) -> Result<Option<EncodedRows>, Refusal> {
-        // The first row group may have been read ahead.
-        let Some(piece) = self.pieces.back().filter(|_| self.pieces.len() > 1 && self.sought.is_none()) else {
-            return Ok(None);
-        };
-        let copy = async {
-            piece.segment.find_hits_in(&piece.reader, piece.row_group, &self.deletions).await?;
-            piece
-                .scan(&self.schema, &self.bounds, &self.view, &self.cache)
-                .encoded(&self.columns, self.series_predicates())
-                .await
-        };
-        let Some(rows) = copy.await.map_err(|error| self.chunk.explain(error.into()))? else { return Ok(None) };
-        self.pieces.pop_back();
-        self.note_read(rows.pages.bytes_read, rows.pages.row_count);
-        Ok(Some(rows))
+    /// The rows that follow the last batch, if they were left encoded.
+    pub fn take_encoded(&mut self) -> Option<EncodedRows> {
+        self.encoded.take()
     }
 
     /// The answers for rows that were not returned, complete when the stream has ended.
@@ -261,7 +262,7 @@ impl<D: Disk> ScanStream<D> {
         self.ready.retain(|batch| batch.num_rows() > 0);
         let mut together = vec![self.ready.pop_front()?];
         let mut rows = together[0].num_rows();
-        let rows_max = if pace::is_awaited() { self.batch_rows.min(ROWS_BESIDE_WRITES) } else { self.batch_rows };
+        let rows_max = self.batch_rows.min(paced_batch_rows());
         if rows > rows_max {
             self.ready.push_front(together[0].slice(rows_max, rows - rows_max));
             together[0] = together[0].slice(0, rows_max);
@@ -286,6 +287,9 @@ impl<D: Disk> ScanStream<D> {
 
     /// Reads more rows into `ready`; false when nothing is left to read.
     async fn read_more(&mut self) -> Result<bool, Refusal> {
+        if let Some(memory) = self.unread_memory.take() {
+            self.open_memory(memory).await?;
+        }
         if self.top.is_some() {
             return Box::pin(self.read_top()).await;
         }
@@ -322,8 +326,27 @@ impl<D: Disk> ScanStream<D> {
         Ok(rows.map(|rows| self.add_from_memory(rows.batch)).is_some())
     }
 
+    /// The newest rows come first here, so that a search for last points can skip older row groups.
+    async fn open_memory(&mut self, mut memory: MemoryRows) -> Result<(), EngineError> {
+        if !memory.indexed.is_empty() {
+            let request = MemoryRequest {
+                schema: &self.schema,
+                columns: &self.positions,
+                bounds: &self.bounds,
+                want: &self.want,
+            };
+            let (examined, spared) = Box::pin(memory.read_indexes(request)).await?;
+            self.chunk.state.borrow().memtable.note_indexed_read(examined);
+            self.statistics.rows_scanned -= spared as u64;
+        }
+        self.memory = memory.plain.into_iter().rev().filter(|_| self.is_sampled()).collect();
+        Ok(())
+    }
+
     fn add_from_memory(&mut self, batch: RecordBatch) {
-        self.chunk.state.borrow().memtable.note_read(batch.num_rows());
+        if self.reads_series {
+            self.chunk.state.borrow().memtable.note_read(batch.num_rows());
+        }
         self.ready.push_back(batch);
     }
 
@@ -448,10 +471,23 @@ impl<D: Disk> ScanStream<D> {
             Want::Series(search) => {
                 scan.series(&self.columns, &search.series, &search.predicates, &search.newest).await?
             }
+            _ if self.may_stay_encoded(&scan) => {
+                self.whole_reads_left = self.whole_reads_left.saturating_sub(1);
+                let found;
+                (found, self.encoded) = scan.encoded(&self.columns, self.series_predicates()).await?;
+                found
+            }
             Want::Rows(_) | Want::Facts(_) | Want::Buckets(_) => {
-                scan.rows(&self.columns, self.series_predicates()).await?
+                let found = scan.rows(&self.columns, self.series_predicates()).await?;
+                self.whole_reads_left = if found.rows > 0 { WHOLE_READS } else { 0 };
+                found
             }
         };
+        if self.encoded.is_some() {
+            self.note_read(found.bytes_read, piece.reader.row_group(piece.row_group).rows);
+            self.permit = Some(permit);
+            return Ok(());
+        }
         // A cache examines no more rows than it returns.
         let is_cached = found.bytes_read == 0 && (found.rows == 0 || matches!(self.want, Want::Series(_)));
         let looked_at = if is_cached { found.rows } else { piece.reader.row_group(piece.row_group).rows };
@@ -468,6 +504,12 @@ impl<D: Disk> ScanStream<D> {
         Ok(())
     }
 
+    fn may_stay_encoded(&self, scan: &RowGroupScan<'_, D::File>) -> bool {
+        self.defers_decoding
+            && self.sought.is_none()
+            && (self.whole_reads_left > 0 || scan.is_cheap_to_load(&self.columns, self.series_predicates()))
+    }
+
     fn note_read(&mut self, bytes_read: u64, rows: usize) {
         self.statistics.bytes_read += bytes_read;
         if bytes_read == 0 && rows == 0 {
@@ -476,6 +518,15 @@ impl<D: Disk> ScanStream<D> {
         }
         self.statistics.row_groups_scanned += 1;
         self.statistics.rows_scanned += rows as u64;
+    }
+}
+
+impl<D: Disk> Inner<D> {
+    /// The positions of the chunk's series columns; none if their index would not serve the request.
+    pub(super) fn series_for(&self, state: &ChunkState<D>, request: MemoryRequest<'_>) -> Vec<usize> {
+        let columns = self.indexes_of(state.table).sort_key(&state.sort, &state.schema).segment_by;
+        let key: Vec<usize> = columns.iter().filter_map(|id| state.schema.position_of(*id)).collect();
+        if request.gains_from(&key) { key } else { Vec::new() }
     }
 }
 

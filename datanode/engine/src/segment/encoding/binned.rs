@@ -29,7 +29,7 @@ use std::cell::RefCell;
 use super::bitpack::{self, BLOCK, bit_length, packed_bytes, tight_bytes};
 use super::exceptions::Exceptions;
 use super::huffman::{self, Block, Codes, LANES, Symbols};
-use super::selection::{BlockRows, Selection};
+use super::selection::{BlockRows, Selection, append};
 use super::{Flaw, Input, check_decoded_bytes, packed};
 
 const DELTA_BIT: u8 = 0x80;
@@ -76,11 +76,24 @@ pub fn estimate(values: &[i64]) -> Option<Plan> {
     }
     let [offsets, deltas] = [false, true].map(|delta| survey(values, delta));
     let delta = deltas.bits <= offsets.bits;
-    let Survey { low, base, unit, bits } = if delta { deltas } else { offsets };
+    let Survey { low, base, unit, bits } = if delta { deltas } else { in_one_bin(values, offsets).unwrap_or(offsets) };
     // Three bytes for each block: its first value takes one or two, and its stream loses some at its end.
     let blocks = values.len().div_ceil(BLOCK_ROWS) * 3;
     let bytes = HEADER_BYTES + CODE_BYTES + blocks + (bits * values.len() as f64 / 8.0) as usize;
     Some(Plan { delta, low, base, unit, bytes })
+}
+
+/// Multiples of a unit in a single bin, if a code would save less than a tenth. Its symbol takes no bits and no time.
+fn in_one_bin(values: &[i64], coded: Survey) -> Option<Survey> {
+    let unit = Some(coded.unit).filter(|unit| *unit > 1)?;
+    let (min, max) = (*values.iter().min()?, *values.iter().max()?);
+    let low = bit_length((max.checked_sub(min)? / unit) as u64);
+    (low <= LOW_BITS_MAX && 0.9 * f64::from(low) <= coded.bits).then(|| Survey {
+        low,
+        base: (min - values[0]) / unit,
+        unit,
+        bits: f64::from(low),
+    })
 }
 
 fn survey(values: &[i64], delta: bool) -> Survey {
@@ -343,8 +356,9 @@ impl Body<'_> {
         let rows = BLOCK.min(self.rows - packed * BLOCK);
         let lows = &self.lows[packed * packed_bytes(self.low)..][..tight_bytes(self.low, rows)];
         bitpack::unpack_part(lows, self.low, 0, rows, from, &mut block[..wanted.rows]);
+        let low = self.low;
         for (slot, symbol) in block.iter_mut().zip(symbols) {
-            *slot |= u64::from(*symbol) << self.low;
+            *slot |= u64::from(*symbol) << low;
         }
         for (exception, row) in self.exceptions.within(wanted.start..wanted.start + symbols.len()) {
             block[row] = u64::from_le_bytes(self.numbers[exception]);
@@ -366,8 +380,15 @@ impl Body<'_> {
         let addend = self.base.wrapping_mul(self.unit);
         let Some(firsts) = &self.firsts else {
             let from = self.from.wrapping_add(addend);
-            let value = |number: &N| convert((*number).into().wrapping_mul(self.unit).wrapping_add(from) as i64);
-            return wanted.parts().for_each(|part| values.extend(numbers[part].iter().map(value)));
+            for part in wanted.parts() {
+                match self.unit {
+                    1 => append(values, &numbers[part], move |number| convert(number.into().wrapping_add(from) as i64)),
+                    unit => append(values, &numbers[part], move |number| {
+                        convert(number.into().wrapping_mul(unit).wrapping_add(from) as i64)
+                    }),
+                }
+            }
+            return;
         };
         let steps = |numbers: &[N]| {
             let addends = addend.wrapping_mul(numbers.len() as u64);
@@ -377,14 +398,17 @@ impl Body<'_> {
         if wanted.parts().nth(1).is_some() {
             // Several parts lie close together: all sums at once cost less than a start and an end for each part.
             N::add_up(numbers, before, self.unit, addend, &mut sums[..numbers.len()]);
-            return wanted.parts().for_each(|part| values.extend(sums[part].iter().map(|sum| convert(*sum as i64))));
+            for part in wanted.parts() {
+                append(values, &sums[part], move |sum| convert(sum as i64));
+            }
+            return;
         }
         for part in wanted.parts() {
             before = before.wrapping_add(steps(&numbers[..part.start]));
             let sums = &mut sums[..part.len()];
             N::add_up(&numbers[part], before, self.unit, addend, sums);
             // A loop of its own, since several sums can be converted at once.
-            values.extend(sums.iter().map(|sum| convert(*sum as i64)));
+            append(values, sums, move |sum| convert(sum as i64));
         }
     }
 }

@@ -44,14 +44,22 @@ pub fn decode(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Decode
     if selection.is_whole() {
         return Ok(Decoded { bytes: bytes.to_vec(), offsets, is_text: false });
     }
+    Ok(pick(&offsets, bytes, selection))
+}
+
+/// The wanted values. The offsets come from [`decode_offsets`], and end with the bytes.
+pub fn pick(offsets: &[i32], bytes: &[u8], selection: &Selection<'_>) -> Decoded {
     let mut picked = Decoded { offsets: Vec::with_capacity(selection.count() + 1), ..Decoded::default() };
     picked.offsets.push(0);
+    picked.bytes.reserve_exact(
+        selection.ranges().iter().map(|range| (offsets[range.end] - offsets[range.start]) as usize).sum(),
+    );
     for range in selection.ranges() {
         let (first, before) = (offsets[range.start], picked.bytes.len() as i32);
         picked.offsets.extend(offsets[range.start + 1..=range.end].iter().map(|end| end - first + before));
         picked.bytes.extend_from_slice(&bytes[first as usize..offsets[range.end] as usize]);
     }
-    Ok(picked)
+    picked
 }
 
 pub fn decode_all(input: &mut Input<'_>, rows: usize) -> Result<Decoded, Flaw> {

@@ -211,7 +211,7 @@ pub fn decode<T: Float>(input: &mut Input<'_>, selection: &Selection<'_>) -> Res
     let mut values = match scale {
         // Without places there is no division, which takes longer than all the rest.
         0 => integers::decode_nested(input, selection, |integer| T::from_f64(shifted(integer)))?,
-        _ => integers::decode_nested(input, selection, |integer| T::from_f64(shifted(integer) / power))?,
+        _ => integers::decode_nested(input, selection, move |integer| T::from_f64(shifted(integer) / power))?,
     };
     let mut start = 0;
     for range in selection.ranges().iter().filter(|_| count > 0) {

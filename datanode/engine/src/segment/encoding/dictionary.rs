@@ -130,6 +130,12 @@ impl CodeRows {
     }
 }
 
+/// The number of entries and their total size, by the heads of the dictionary and of their section.
+pub fn entry_sizes(values: &[u8]) -> Result<(usize, usize), Flaw> {
+    let mut input = Input::new(values);
+    Ok((input.u32()? as usize, input.u32()? as usize))
+}
+
 /// Decodes a page that is [`Encoding::Terms`].
 pub fn decode_codes(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Codes, Flaw> {
     let count = input.u32()? as usize;

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::ops::Range;
 
 use super::bitpack::{self, BLOCK, bit_length, packed_bytes, tight_bytes};
-use super::selection::Selection;
+use super::selection::{Selection, append};
 use super::{Flaw, Input, check_decoded_bytes};
 
 const DELTA_BIT: u8 = 0x80;
@@ -211,7 +211,7 @@ fn decode_into<T: Copy>(
         next = wanted.block + 1;
         Head::read(input, wanted.rows)?.decode(input, wanted.rows, block)?;
         for part in wanted.parts() {
-            values.extend(block[part].iter().map(|value| convert(*value as i64)));
+            append(values, &block[part], move |value| convert(value as i64));
         }
     }
     skip_blocks(input, next..selection.rows().div_ceil(BLOCK), selection.rows())

@@ -122,6 +122,17 @@ impl BlockRows<'_> {
     }
 }
 
+/// Appends converted values. The loop of `Vec::extend` may stay outside of a function with AVX2, and then lacks it.
+#[inline(always)]
+pub fn append<N: Copy, T>(values: &mut Vec<T>, numbers: &[N], convert: impl Fn(N) -> T) {
+    values.reserve(numbers.len());
+    for (slot, number) in values.spare_capacity_mut()[..numbers.len()].iter_mut().zip(numbers) {
+        slot.write(convert(*number));
+    }
+    // SAFETY: the loop has written so many values behind the old ones.
+    unsafe { values.set_len(values.len() + numbers.len()) };
+}
+
 #[cfg(test)]
 mod tests {
     use rand::{Rng, SeedableRng};

@@ -22,8 +22,8 @@ use super::stretch::Key;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::index::Sought;
-use crate::leaf::{LeafCache, RowGroupScan, SortedBy, within};
-use crate::memtable::VisibleRows;
+use crate::leaf::{LeafCache, MemoryRequest, RowGroupScan, SortedBy, Want, within};
+use crate::memtable::{MemoryRows, VisibleRows};
 use crate::pace::breathe;
 use crate::replica::ANY_TIME;
 use crate::scan::{Bound, Scan, ScanStatistics, SortColumn};
@@ -44,12 +44,12 @@ pub(in crate::shard) struct Part<D: Disk> {
     segments: Vec<Rc<LiveSegment<D::File>>>,
     deletions: ChunkDeletions,
     /// Visible rows in memory, with all columns of the table, before any bound is applied.
-    memory: Vec<VisibleRows>,
+    memory: MemoryRows,
     pub rows_in_memory: u64,
 }
 
 impl<D: Disk> Part<D> {
-    pub fn new(inner: &Inner<D>, chunk: Rc<Chunk<D>>, scan: &Scan) -> Result<Self, Refusal> {
+    pub fn new(inner: &Inner<D>, chunk: Rc<Chunk<D>>, scan: &Scan, want: &Want) -> Result<Self, Refusal> {
         let view = View::of(scan);
         let state = chunk.state.borrow();
         let schema = Arc::clone(&state.schema);
@@ -59,8 +59,11 @@ impl<D: Disk> Part<D> {
         let all: Vec<usize> = (0..schema.columns.len()).collect();
         let (deletions, segments) = (state.chunk_deletions(), state.segments.clone());
         let sought = inner.indexes_of(state.table).sought(scan, &state.common_sort(), &schema);
+        let series =
+            inner.series_for(&state, MemoryRequest { schema: &schema, columns: &all, bounds: &scan.bounds, want });
         drop(state);
-        let in_memory = inner.counting(&chunk, |state| state.visible_in_memory((scan, &view), &all, sought.as_ref()));
+        let in_memory =
+            inner.counting(&chunk, |state| state.visible_in_memory((scan, &view), &all, sought.as_ref(), &series));
         let (memory, rows_in_memory) = in_memory.map_err(flaw)?;
         Ok(Self {
             chunk,
@@ -79,6 +82,14 @@ impl<D: Disk> Part<D> {
         })
     }
 
+    /// Narrows the rows in memory to the wanted series. It must precede [`Self::memory_sources`].
+    pub async fn read_indexes(&mut self, want: &Want) -> Result<(), EngineError> {
+        let all: Vec<usize> = (0..self.schema.columns.len()).collect();
+        let request = MemoryRequest { schema: &self.schema, columns: &all, bounds: &self.bounds, want };
+        self.rows_in_memory -= Box::pin(self.memory.read_indexes(request)).await?.1 as u64;
+        Ok(())
+    }
+
     /// Segments that may have visible rows, and the number of the others.
     pub fn segments(&self) -> (Vec<Rc<LiveSegment<D::File>>>, u64) {
         let (mut seen, time) = (self.segments.clone(), self.chunk.state.borrow().sort.time);
@@ -92,12 +103,12 @@ impl<D: Disk> Part<D> {
     /// Ranges of the batches in memory, each with a lower bound of its keys. In an order by time each range is twice as
     /// long as the one before, so that the first rows need few batches and all rows few sources.
     pub fn memory_sources(&self, wanted: &SortedBy) -> Result<Vec<(Key, Range<usize>)>, EngineError> {
-        let (count, by_time) = (self.memory.len(), self.leading_time(wanted));
+        let (count, by_time) = (self.memory.plain.len(), self.leading_time(wanted));
         let (mut sources, mut taken) = (Vec::new(), 0);
         while taken < count {
             let end = if by_time.is_some() { count.min(2 * taken + 1) } else { count };
             let batches = if by_time.is_some_and(|by| by.descending) { count - end..count - taken } else { taken..end };
-            let times = self.memory[batches.clone()]
+            let times = self.memory.plain[batches.clone()]
                 .iter()
                 .map(|rows| rows.times)
                 .reduce(|all, times| (all.0.min(times.0), all.1.max(times.1)));
@@ -121,7 +132,7 @@ impl<D: Disk> Part<D> {
             filter_record_batch(&projected, &BooleanArray::new(rows, None))
         };
         let mut found = Vec::new();
-        for VisibleRows { batch, .. } in &self.memory[batches] {
+        for VisibleRows { batch, .. } in &self.memory.plain[batches] {
             self.chunk.state.borrow().memtable.note_read(batch.num_rows());
             found.extend(Some(within(batch).map_err(flaw)?).filter(|batch| batch.num_rows() > 0));
             breathe().await;

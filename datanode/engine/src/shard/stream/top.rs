@@ -63,9 +63,6 @@ impl<D: Disk> ScanStream<D> {
         for segment in self.segments.drain(..) {
             top.add(segment.stored.time, TopSource::Segment(segment));
         }
-        for visible in self.memory.drain(..).rev() {
-            top.add(Some(visible.times), TopSource::Memory(visible.batch));
-        }
         Self { top: Some(top), ..self }
     }
 
@@ -85,6 +82,9 @@ impl<D: Disk> ScanStream<D> {
     /// Reads the nearest source; false when none is left.
     pub(super) async fn read_top(&mut self) -> Result<bool, Refusal> {
         let Some(mut top) = self.top.take() else { return Ok(false) };
+        for visible in self.memory.drain(..).rev() {
+            top.add(Some(visible.times), TopSource::Memory(visible.batch));
+        }
         let own_bounds = self.bounds.len();
         self.bounds.extend(top.cutoff.clone());
         let Some((times, source)) = self.next_source(&mut top) else { return Ok(false) };

@@ -1,4 +1,4 @@
-//! Splits the aggregate of a fragment, so that several threads can each aggregate some of the leaf's rows.
+//! Splits a fragment, so that several threads can each filter, join and aggregate some of the leaf's rows.
 
 use std::sync::Arc;
 
@@ -13,22 +13,48 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 
+use crate::broadcast_hash::BroadcastHashJoinExec;
+use crate::leaf::ChunkScanExec;
 use crate::once::plan_of;
 use crate::timed::measured;
-use crate::trace::trace;
+use crate::walk::TreeWalk;
 use crate::want::Want;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
-/// The partial aggregate that each thread runs; `None` unless the fragment aggregates plain rows in any order.
+/// The part that each thread runs; `None` unless the fragment filters or aggregates plain rows in any order.
+/// With `keeps_order`, rows that are not aggregated must come chunk by chunk.
 #[must_use]
-pub fn partial_aggregate(fragment: &Plan) -> Option<Plan> {
+pub fn thread_part(fragment: &Plan, keeps_order: bool) -> Option<Plan> {
+    if measured(fragment).is_some() {
+        return None;
+    } else if is_row_wise(fragment) && !keeps_order {
+        let selects = |node: &Plan| Ok(node.is::<FilterExec>() || node.is::<BroadcastHashJoinExec>());
+        return fragment.exists(selects).ok()?.then(|| Arc::clone(fragment));
+    }
+    partial_aggregate(fragment)
+}
+
+/// The fragment over the results of all runs of its [`thread_part`].
+pub fn over_threads(fragment: &Plan, results: SendableRecordBatchStream) -> Result<Plan> {
+    match (fragment.downcast_ref::<AggregateExec>(), fragment.children().as_slice()) {
+        (Some(node), _) if *node.mode() == AggregateMode::Partial => plan_of(results),
+        (Some(node), _) => step(node, AggregateMode::Final, plan_of(results)?),
+        _ if is_row_wise(fragment) => plan_of(results),
+        (None, [input]) => Arc::clone(fragment).replace_children(
+            vec![over_threads(input, results)?],
+            ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep),
+        ),
+        (None, _) => internal_err!("a fragment without a part for threads was split"),
+    }
+}
+
+fn partial_aggregate(fragment: &Plan) -> Option<Plan> {
     let Some(node) = fragment.downcast_ref::<AggregateExec>() else {
         let is_above = fragment.is::<ProjectionExec>() || fragment.is::<FilterExec>() || fragment.is::<SortExec>();
         return partial_aggregate(fragment.children().first().filter(|_| is_above)?);
     };
-    let is_divisible = *trace(node.input())?.leaf.want() == Want::Rows
-        && measured(fragment).is_none()
+    let is_divisible = is_row_wise(node.input())
         && node.limit_options().is_none()
         && !node.group_expr().has_grouping_set()
         && node.aggr_expr().iter().all(|function| has_small_state(function));
@@ -39,17 +65,13 @@ pub fn partial_aggregate(fragment: &Plan) -> Option<Plan> {
     }
 }
 
-/// The fragment over the states that all runs of its [`partial_aggregate`] return.
-pub fn over_states(fragment: &Plan, states: SendableRecordBatchStream) -> Result<Plan> {
-    match (fragment.downcast_ref::<AggregateExec>(), fragment.children().as_slice()) {
-        (Some(node), _) if *node.mode() == AggregateMode::Partial => plan_of(states),
-        (Some(node), _) => step(node, AggregateMode::Final, plan_of(states)?),
-        (None, [input]) => Arc::clone(fragment).replace_children(
-            vec![over_states(input, states)?],
-            ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep),
-        ),
-        (None, _) => internal_err!("a fragment without an aggregate was split"),
+/// Whether each result follows from one plain row of the leaf.
+fn is_row_wise(plan: &Plan) -> bool {
+    if let Some(leaf) = plan.downcast_ref::<ChunkScanExec>() {
+        return *leaf.want() == Want::Rows;
     }
+    let is_step = plan.is::<FilterExec>() || plan.is::<ProjectionExec>() || plan.is::<BroadcastHashJoinExec>();
+    is_step && plan.fetch().is_none() && is_row_wise(plan.children()[0])
 }
 
 fn step(node: &AggregateExec, mode: AggregateMode, input: Plan) -> Result<Plan> {

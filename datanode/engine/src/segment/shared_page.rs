@@ -1,0 +1,211 @@
+//! A verified page that any thread can decode, one vector of rows at a time.
+//!
+//! Vectors have compact forms. Decimals that are stored as integers come as `Int64`. Strings that are stored with a
+//! dictionary come as a dictionary array, whose keys are never NULL: NULL has an entry.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use arrow::array::{Array, ArrayRef, AsArray, DictionaryArray, UInt32Array, new_null_array};
+use arrow::buffer::{BooleanBuffer, NullBuffer};
+use arrow::compute::concat;
+use arrow::datatypes::{DataType, UInt32Type};
+use meridian_proto::schema::Column;
+use meridian_proto::types::SqlType;
+
+use super::decode::{Terms, bytes_array, decode_rows, decode_terms};
+use super::encoding::dictionary::entry_sizes;
+use super::encoding::selection::Selection;
+use super::encoding::{DECODED_BYTES_MAX, Encoding, Flaw, Input, bytes};
+use super::page::{self, Parts};
+use super::reader::{PagePlace, SegmentReader, What};
+use super::zone::ArchivedZone;
+use crate::disk::DiskFile;
+use crate::error::{EngineError, flaw};
+
+/// A larger dictionary may have one long entry for most rows or for none, so only its codes tell the size of the rows.
+const SMALL_DICTIONARY_BYTES: usize = 512;
+/// Entries up to this length need not be weighted by their rows.
+const SHORT_ENTRY_BYTES: usize = 64;
+
+pub struct SharedPage {
+    column: Column,
+    row_count: usize,
+    /// The offset in the file and the bytes; `None` for a column that was added later.
+    stored: Option<(u64, Arc<[u8]>)>,
+    path: Arc<Path>,
+    /// The least and the greatest value of a page of integers or decimals without NULLs.
+    pub value_range: Option<(i64, i64)>,
+    opened: OnceLock<Result<OpenPage, Flaw>>,
+}
+
+/// The work that all vectors of a page share.
+enum OpenPage {
+    /// A page without zstd whose blocks are decoded alone, and the type as which they are.
+    Blocks(Arc<[u8]>, SqlType),
+    /// A page without zstd, which ends with the bytes of its strings.
+    Strings { page: Arc<[u8]>, offsets: Vec<i32>, nulls: Option<BooleanBuffer> },
+    /// All rows that the reader may ask for.
+    Decoded(ArrayRef),
+}
+
+impl<F: DiskFile> SegmentReader<F> {
+    /// The pages of these columns, and the number of bytes that were read for them.
+    pub async fn share_pages(
+        &self,
+        row_group: usize,
+        columns: &[Column],
+    ) -> Result<(Vec<SharedPage>, u64), EngineError> {
+        let (group, positions) = (&self.footer().get().row_groups[row_group], self.positions(columns)?);
+        let place = |(at, column): (&Option<usize>, &Column)| {
+            Some(PagePlace::of_page(&group.pages[(*at)?], What::Column { row_group, column: column.id }))
+        };
+        let stored = self.load(positions.iter().zip(columns).filter_map(place).collect(), true).await?;
+        let path = Arc::from(self.path());
+        let share = |(at, column): (&Option<usize>, &Column)| SharedPage {
+            column: column.clone(),
+            row_count: group.rows.to_native() as usize,
+            stored: place((at, column)).map(|place| (place.offset, stored.share(place))),
+            path: Arc::clone(&path),
+            value_range: at
+                .map(|at| &group.pages[at])
+                .filter(|page| page.null_count == 0)
+                .and_then(|page| range_of(&page.zone)),
+            opened: OnceLock::new(),
+        };
+        Ok((positions.iter().zip(columns).map(share).collect(), stored.bytes_read))
+    }
+}
+
+impl SharedPage {
+    /// Whether each row's bytes are stored, so that skipping any row saves work.
+    #[must_use]
+    pub fn has_plain_strings(&self) -> bool {
+        self.stored.as_ref().is_some_and(|(_, page)| page.first() == Some(&Encoding::Bytes.code()))
+    }
+
+    /// The mean size of an encoded value.
+    #[must_use]
+    pub fn row_bytes(&self) -> usize {
+        self.stored.as_ref().map_or(0, |(_, page)| page::value_bytes(page) / self.row_count.max(1))
+    }
+
+    /// The mean size of a decoded value of varying length among the rows `all`, or somewhat more.
+    #[must_use]
+    pub fn decoded_row_bytes(&self, all: &[Range<usize>]) -> usize {
+        let Some((_, page)) = &self.stored else {
+            let value = self.column.missing_values(1).ok();
+            return value.and_then(|value| value.to_data().get_slice_memory_size().ok()).unwrap_or(0);
+        };
+        match page.first().copied().and_then(Encoding::from_code) {
+            _ if self.column.sql_type.arrow().is_primitive() => 0,
+            Some(Encoding::Constant) => page::value_bytes(page),
+            // The decoder reports a damaged page.
+            Some(Encoding::Terms) => {
+                let parts = page::unframe(page, self.row_count, DECODED_BYTES_MAX);
+                match parts.and_then(|parts| entry_sizes(&parts.values)) {
+                    Ok((count, bytes)) if bytes <= SMALL_DICTIONARY_BYTES => bytes / count.max(1),
+                    _ => self.decode_whole(all).ok().flatten().map_or(0, mean_bytes),
+                }
+            }
+            _ => page::value_bytes(page) / all.iter().map(Range::len).sum::<usize>().max(1),
+        }
+    }
+
+    /// The rows `all`, if the page cannot be decoded in parts. Each call for this page must name the same rows.
+    pub fn decode_whole(&self, all: &[Range<usize>]) -> Result<Option<&ArrayRef>, EngineError> {
+        let Some((_, page)) = &self.stored else { return Ok(None) };
+        match self.opened.get_or_init(|| self.open(page, &Selection::new(self.row_count, all))) {
+            Ok(OpenPage::Decoded(array)) => Ok(Some(array)),
+            Ok(_) => Ok(None),
+            Err(flaw) => Err(self.damage(flaw)),
+        }
+    }
+
+    /// Some rows, after [`Self::decode_whole`] has returned `None`.
+    pub fn decode_part(&self, rows: &[Range<usize>]) -> Result<ArrayRef, EngineError> {
+        let selection = Selection::new(self.row_count, rows);
+        let decoded = match self.opened.get() {
+            Some(Ok(OpenPage::Blocks(page, sql_type))) => decode_rows(page, sql_type, &selection),
+            Some(Ok(OpenPage::Strings { page, offsets, nulls })) => {
+                let strings = &page[page.len() - offsets[self.row_count] as usize..];
+                let nulls = nulls.clone().map(|nulls| NullBuffer::new(selection.pick_bits(nulls)));
+                bytes_array(bytes::pick(offsets, strings, &selection), &self.column.sql_type, nulls)
+            }
+            _ => {
+                assert!(self.stored.is_none(), "a stored page is opened before its parts are decoded");
+                return self.column.missing_values(selection.count()).map_err(flaw);
+            }
+        };
+        decoded.map_err(|flaw| self.damage(&flaw))
+    }
+
+    fn open(&self, page: &Arc<[u8]>, all: &Selection<'_>) -> Result<OpenPage, Flaw> {
+        use Encoding::{Binned, Bytes, Constant, Ordered, Packed, Plain, Runs, Scaled};
+        let encoding = page.first().copied().and_then(Encoding::from_code);
+        let sql_type = match (&self.column.sql_type, encoding) {
+            (SqlType::Numeric(Some(_)), Some(Packed | Binned | Runs)) => &SqlType::Int8,
+            (sql_type, _) => sql_type,
+        };
+        let is_string = sql_type.arrow() == DataType::Utf8;
+        let plain =
+            || if page::has_zstd(page) { page::decompressed(page, self.row_count) } else { Ok(Arc::clone(page)) };
+        Ok(match encoding {
+            Some(Encoding::Terms) if is_string => OpenPage::Decoded(dictionary(decode_terms(page, sql_type, all)?)?),
+            Some(Constant) if is_string && page::unframe(page, self.row_count, DECODED_BYTES_MAX)?.mask.is_none() => {
+                let entries =
+                    decode_rows(page, sql_type, &Selection::new(self.row_count, std::slice::from_ref(&(0..1))))?;
+                OpenPage::Decoded(dictionary(Terms { entries, codes: vec![0; all.count()], nulls: None })?)
+            }
+            Some(Bytes) if is_string => open_strings(plain()?, self.row_count)?,
+            Some(Plain | Constant | Packed | Binned | Scaled | Ordered) => OpenPage::Blocks(plain()?, sql_type.clone()),
+            _ => OpenPage::Decoded(decode_rows(page, sql_type, all)?),
+        })
+    }
+
+    fn damage(&self, flaw: &Flaw) -> EngineError {
+        let offset = self.stored.as_ref().map_or(0, |(offset, _)| *offset);
+        EngineError::corruption(&self.path, offset, format!("column {}: {}", self.column.id, flaw.0))
+    }
+}
+
+fn open_strings(page: Arc<[u8]>, rows: usize) -> Result<OpenPage, Flaw> {
+    let Parts { mask, values, .. } = page::unframe(&page, rows, DECODED_BYTES_MAX)?;
+    let mut input = Input::new(&values);
+    let offsets = bytes::decode_offsets(&mut input, rows)?;
+    input.take(offsets[rows] as usize)?;
+    input.finish()?;
+    Ok(OpenPage::Strings { offsets, nulls: mask.map(|mask| BooleanBuffer::new(mask.into(), 0, rows)), page })
+}
+
+fn dictionary(Terms { mut entries, mut codes, nulls }: Terms) -> Result<ArrayRef, Flaw> {
+    if let Some(nulls) = nulls.filter(|nulls| nulls.null_count() > 0) {
+        (!nulls.inner()).set_indices().for_each(|row| codes[row] = entries.len() as u32);
+        entries = concat(&[&entries, &new_null_array(entries.data_type(), 1)])
+            .map_err(|_| Flaw("a dictionary is too large"))?;
+    }
+    // SAFETY: `decode_terms` has checked that each code names an entry, and NULL's entry was just added.
+    Ok(Arc::new(unsafe { DictionaryArray::new_unchecked(UInt32Array::from(codes), entries) }))
+}
+
+fn mean_bytes(values: &ArrayRef) -> usize {
+    let rows = values.len().max(1);
+    let Some(dictionary) = values.as_dictionary_opt::<UInt32Type>() else {
+        return values.get_buffer_memory_size() / rows;
+    };
+    let entries = dictionary.values().as_string::<i32>();
+    let length = |code: &u32| entries.value_length(*code as usize) as usize;
+    let longest = entries.offsets().lengths().max().filter(|longest| *longest <= SHORT_ENTRY_BYTES);
+    longest.unwrap_or_else(|| dictionary.keys().values().iter().map(length).sum::<usize>() / rows)
+}
+
+fn range_of(zone: &ArchivedZone) -> Option<(i64, i64)> {
+    match zone {
+        ArchivedZone::Int { min, max } => Some((min.to_native(), max.to_native())),
+        ArchivedZone::Decimal { min, max } => {
+            Some((min.to_native().try_into().ok()?, max.to_native().try_into().ok()?))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,210 @@
+//! Arithmetic of decimals in 64 bits. Each vector carries a bound of its values, which proves beforehand that no row
+//! overflows. A vector without that proof is left to the operators of 128 and 256 bits.
+
+use arrow::array::{Array, ArrayRef, AsArray, Int32Array, Int64Array};
+use arrow::buffer::{NullBuffer, ScalarBuffer};
+use arrow::datatypes::{ArrowNativeType, DataType, Decimal128Type, Int16Type, Int64Type, Schema};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::Operator;
+use datafusion::physical_expr::ScalarFunctionExpr;
+use datafusion::physical_expr::expressions::{CastExpr, Literal};
+use meridian_hyperfunctions::decimals::operator_of;
+use meridian_proto::rows::vectorised;
+
+use super::frame::VectorFrame;
+use crate::join::{Expression, position_of};
+
+/// An expression of integers and unscaled decimals that fails on no value.
+#[derive(Clone, PartialEq)]
+pub(super) enum IntegerExpr {
+    Column(usize),
+    /// `input * factor + addend`
+    Linear {
+        input: Box<Self>,
+        factor: i64,
+        addend: i64,
+    },
+    Sum(Box<[Self; 2]>),
+    Product(Box<[Self; 2]>),
+}
+
+enum Operand {
+    Constant(i64),
+    Varying(IntegerExpr),
+}
+
+impl IntegerExpr {
+    pub fn compile(expr: &Expression, schema: &Schema) -> Option<Self> {
+        match Operand::compile(expr, schema)? {
+            (Operand::Varying(compiled), _) => Some(compiled),
+            (Operand::Constant(_), _) => None,
+        }
+    }
+
+    /// `None` if a value may need more than 64 bits.
+    pub fn evaluate(&self, frame: &mut VectorFrame) -> Result<Option<Int64Array>> {
+        match self {
+            Self::Column(at) => Ok(as_integers(&frame.compact(*at)?)),
+            _ => Ok(self.bounded(frame)?.map(|(values, _)| values)),
+        }
+    }
+
+    /// The values, and a bound of their magnitude.
+    fn bounded(&self, frame: &mut VectorFrame) -> Result<Option<(Int64Array, i64)>> {
+        Ok(match self {
+            Self::Column(at) => as_integers(&frame.compact(*at)?)
+                .and_then(|values| magnitude(values.values()).map(|bound| (values, bound))),
+            &Self::Linear { ref input, factor, addend } => input.bounded(frame)?.and_then(|(values, bound)| {
+                let bound = bound.checked_mul(factor.checked_abs()?)?.checked_add(addend.checked_abs()?)?;
+                let values = match factor {
+                    1 => combine(&values, &values, |value, _| addend + value),
+                    -1 => combine(&values, &values, |value, _| addend - value),
+                    _ => combine(&values, &values, |value, _| value * factor + addend),
+                };
+                Some((values, bound))
+            }),
+            Self::Sum(sides) => sides[0].bounded(frame)?.zip(sides[1].bounded(frame)?).and_then(|(left, right)| {
+                left.1.checked_add(right.1).map(|bound| (combine(&left.0, &right.0, |a, b| a + b), bound))
+            }),
+            Self::Product(sides) => sides[0].bounded(frame)?.zip(sides[1].bounded(frame)?).and_then(|(left, right)| {
+                left.1.checked_mul(right.1).map(|bound| (combine(&left.0, &right.0, |a, b| a * b), bound))
+            }),
+        })
+    }
+}
+
+impl Operand {
+    /// Also returns the expression's type.
+    fn compile(expr: &Expression, schema: &Schema) -> Option<(Self, DataType)> {
+        if let Some(at) = position_of(expr) {
+            let data_type = schema.fields().get(at)?.data_type();
+            return digits_of(data_type).map(|_| (Self::Varying(IntegerExpr::Column(at)), data_type.clone()));
+        }
+        if let Some(literal) = expr.downcast_ref::<Literal>() {
+            return Some((Self::Constant(integer_of(literal.value())?), literal.value().data_type()));
+        }
+        if let Some(cast) = expr.downcast_ref::<CastExpr>() {
+            let ((input, from), to) = (Self::compile(cast.expr(), schema)?, cast.cast_type());
+            let is_wider = (to.is_decimal() || from.is_integer()) && digits_of(to)?.0 >= digits_of(&from)?.0;
+            return Some((input.linear(rescaling(&from, to).filter(|_| is_wider)?, 0)?, to.clone()));
+        }
+        let call = expr.downcast_ref::<ScalarFunctionExpr>()?;
+        let (operator, [left, right], to) = (operator_of(call.fun())?, call.args(), call.return_type()) else {
+            return None;
+        };
+        let ((left, left_type), (right, right_type)) = (Self::compile(left, schema)?, Self::compile(right, schema)?);
+        let result = if operator == Operator::Multiply {
+            left.times(right)
+        } else {
+            let sign = if operator == Operator::Minus { -1 } else { 1 };
+            left.linear(rescaling(&left_type, to)?, 0)?.plus(right.linear(sign * rescaling(&right_type, to)?, 0)?)
+        };
+        Some((result?, to.clone()))
+    }
+
+    fn times(self, other: Self) -> Option<Self> {
+        match (self, other) {
+            (Self::Constant(factor), other) | (other, Self::Constant(factor)) => other.linear(factor, 0),
+            (Self::Varying(left), Self::Varying(right)) => {
+                Some(Self::Varying(IntegerExpr::Product(Box::new([left, right]))))
+            }
+        }
+    }
+
+    fn plus(self, other: Self) -> Option<Self> {
+        match (self, other) {
+            (Self::Constant(addend), other) | (other, Self::Constant(addend)) => other.linear(1, addend),
+            (Self::Varying(left), Self::Varying(right)) => {
+                Some(Self::Varying(IntegerExpr::Sum(Box::new([left, right]))))
+            }
+        }
+    }
+
+    fn linear(self, factor: i64, addend: i64) -> Option<Self> {
+        let apply = |value: i64| value.checked_mul(factor)?.checked_add(addend);
+        Some(match self {
+            _ if (factor, addend) == (1, 0) => self,
+            Self::Constant(value) => Self::Constant(apply(value)?),
+            Self::Varying(IntegerExpr::Linear { input, factor: inner, addend }) => {
+                Self::Varying(IntegerExpr::Linear { input, factor: inner.checked_mul(factor)?, addend: apply(addend)? })
+            }
+            Self::Varying(input) => Self::Varying(IntegerExpr::Linear { input: Box::new(input), factor, addend }),
+        })
+    }
+}
+
+/// The digits before and behind the point.
+pub(super) fn digits_of(data_type: &DataType) -> Option<(i16, i8)> {
+    Some(match data_type {
+        DataType::Int16 => (5, 0),
+        DataType::Int32 => (10, 0),
+        DataType::Int64 => (19, 0),
+        DataType::Decimal128(precision, scale) | DataType::Decimal256(precision, scale) => {
+            (i16::from(*precision) - i16::from(*scale), *scale)
+        }
+        _ => return None,
+    })
+}
+
+/// The factor that gives a value a greater scale.
+fn rescaling(from: &DataType, to: &DataType) -> Option<i64> {
+    10_i64.checked_pow(u32::try_from(digits_of(to)?.1.checked_sub(digits_of(from)?.1)?).ok()?)
+}
+
+/// The number that stands for an integer, a time or a decimal.
+pub(super) fn integer_of(value: &ScalarValue) -> Option<i64> {
+    match value {
+        ScalarValue::Int16(value) => value.map(i64::from),
+        ScalarValue::Int32(value) | ScalarValue::Date32(value) => value.map(i64::from),
+        ScalarValue::Int64(value) | ScalarValue::TimestampMicrosecond(value, _) => *value,
+        ScalarValue::Decimal128(value, ..) => (*value)?.try_into().ok(),
+        _ => None,
+    }
+}
+
+/// The numbers that stand for integers, times or decimals; `None` unless all fit.
+pub(super) fn as_integers(column: &ArrayRef) -> Option<Int64Array> {
+    match column.data_type() {
+        DataType::Int64 => Some(column.as_primitive::<Int64Type>().clone()),
+        DataType::Timestamp(..) => Some(Int64Array::new(native_values(column), column.nulls().cloned())),
+        DataType::Int32 | DataType::Date32 => {
+            Some(Int32Array::new(native_values(column), column.nulls().cloned()).unary(i64::from))
+        }
+        DataType::Int16 => Some(column.as_primitive::<Int16Type>().unary(i64::from)),
+        DataType::Decimal128(..) => {
+            let wide = column.as_primitive::<Decimal128Type>();
+            let lost =
+                wide.values().iter().fold(0, |lost, value| lost | ((*value >> 64) as i64 ^ (*value as i64 >> 63)));
+            (lost == 0).then(|| wide.unary(|value| value as i64))
+        }
+        _ => None,
+    }
+}
+
+/// The values of a primitive column of this width.
+pub(super) fn native_values<T: ArrowNativeType>(column: &ArrayRef) -> ScalarBuffer<T> {
+    let data = column.to_data();
+    ScalarBuffer::new(data.buffers()[0].clone(), data.offset(), data.len())
+}
+
+/// A bound of the absolute values, less than twice the greatest.
+pub(super) fn magnitude(values: &[i64]) -> Option<i64> {
+    vectorised(
+        #[inline(always)]
+        || values.iter().fold(0, |bits, value| bits | (value ^ (value >> 63))),
+    )
+    .checked_add(1)
+}
+
+fn combine(left: &Int64Array, right: &Int64Array, operator: impl Fn(i64, i64) -> i64) -> Int64Array {
+    let mut values = left.values().to_vec();
+    vectorised(
+        #[inline(always)]
+        || {
+            for (value, other) in values.iter_mut().zip(right.values()) {
+                *value = operator(*value, *other);
+            }
+        },
+    );
+    Int64Array::new(values.into(), NullBuffer::union(left.nulls(), right.nulls()))
+}
