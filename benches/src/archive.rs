@@ -67,13 +67,17 @@ async fn fail_over(source: Server, standby: Server, bench: &ArchiveBench) -> Res
         Ok::<i64, Error>(source.client.query_one("SELECT archived_count FROM pg_stat_archiver", &[]).await?.try_get(0)?)
     };
     let heartbeats = async {
-        let (first, mut end) = (steps().await?, None);
+        let first = steps().await?;
+        let (mut known, mut last_step, mut interval) = (first, Instant::now(), bench.period);
         loop {
             let time = SystemTime::now();
             source.client.execute("INSERT INTO heartbeats VALUES ($1)", &[&time]).await?;
-            if steps().await? >= first + 2
-                && Instant::now() >= *end.get_or_insert(Instant::now() + bench.period.mul_f64(0.9))
-            {
+            let count = steps().await?;
+            // Under load, steps do not end one period apart.
+            if count > known {
+                (known, last_step, interval) = (count, Instant::now(), last_step.elapsed());
+            }
+            if known >= first + 2 && last_step.elapsed() >= interval.mul_f64(0.9) {
                 return Ok::<_, Error>(time);
             }
             sleep(HEARTBEAT_PAUSE).await;
