@@ -1,5 +1,6 @@
 //! SELECT. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
 
+mod spool;
 mod sent_rows;
 pub(crate) mod lazy;
 mod binary_form;

@@ -61,6 +61,7 @@ mod leaves;
 mod limits;
 mod links;
 mod load;
+mod late_errors;
 mod long_texts;
 mod lost_locks;
 mod manual;

@@ -304,7 +304,7 @@ impl Session {
             if let Some((hazards, lazy)) = reserve {
                 let (gateway, stop) = (Arc::clone(&self.gateway), stop.clone());
                 let lazy = Box::pin(async move { start(lazy, &gateway, &stop) });
-                rows = or_lazy(rows, hazards, lazy, Arc::clone(&self.gateway.runtime.memory_pool));
+                rows = or_lazy(rows, hazards, lazy, Arc::clone(&self.gateway.runtime));
             }
             (columns, schema, rows, None)
         };

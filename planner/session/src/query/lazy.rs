@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
+use datafusion::execution::runtime_env::RuntimeEnv;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_fragment::is_data_exception;
@@ -16,13 +16,12 @@ use meridian_proto::sqlstate::{
     SERIALIZATION_FAILURE,
 };
 
-use super::sent_rows::{SentRows, after_held};
+use super::sent_rows::SentRows;
+use super::spool::BatchSpool;
 use crate::session::Session;
 
 /// Bytes of a speculative plan's first rows that are held back. Most results end within them, and need no hashes.
 const HELD_BYTES_MAX: usize = 256 << 10;
-/// The same where a second run may lack the sent rows. These bytes draw on the pool, and stay a small part of it.
-const VARYING_BYTES_MAX: usize = 32 << 20;
 const OVERFLOWS: [&str; 4] =
     [CARDINALITY_VIOLATION, DATETIME_FIELD_OVERFLOW, INTERVAL_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE];
 
@@ -53,17 +52,18 @@ impl Session {
         let holds_rows = may_turn_lazy && !(hazards.has_effects && self.code.is_nested());
         // A chunk was dropped or a table altered under the query, or an excluded row has failed.
         let is_retried = |error: &SqlError| error.sqlstate == SERIALIZATION_FAILURE || self.may_avoid(error, true);
-        let pool = &self.gateway.runtime.memory_pool;
+        let runtime = &self.gateway.runtime;
         let bytes_max = match holds_rows {
-            true if hazards.may_vary && rows_max.is_none() && self.evaluation.is_reversible() => VARYING_BYTES_MAX,
+            // A second run may lack the rows of the first, so none of them is sent early.
+            true if hazards.may_vary && rows_max.is_none() && self.evaluation.is_reversible() => usize::MAX,
             true => HELD_BYTES_MAX,
             false => 0,
         };
-        let (rows, is_whole) = hold_first_rows(rows, bytes_max, pool, is_retried).await?;
+        let (rows, is_whole) = hold_first_rows(rows, bytes_max, runtime, is_retried).await?;
         Ok(if is_whole || !may_turn_lazy || hazards.is_volatile {
             rows
         } else {
-            resumable(rows, hazards, lazy(), pool)
+            resumable(rows, hazards, lazy(), runtime)
         })
     }
 
@@ -109,11 +109,11 @@ impl Session {
 }
 
 /// The rows of a cursor. Those of `lazy` replace them if one fails, and might be excluded.
-pub(super) fn or_lazy(rows: RowStream, hazards: PlanHazards, lazy: LazyStart, pool: Arc<dyn MemoryPool>) -> RowStream {
+pub(super) fn or_lazy(rows: RowStream, hazards: PlanHazards, lazy: LazyStart, runtime: Arc<RuntimeEnv>) -> RowStream {
     let first = async move {
-        match hold_first_rows(rows, HELD_BYTES_MAX, &pool, |error| may_be_excluded(error, hazards)).await {
+        match hold_first_rows(rows, HELD_BYTES_MAX, &runtime, |error| may_be_excluded(error, hazards)).await {
             Ok((rows, true)) => Ok(rows),
-            Ok((rows, false)) => Ok(resumable(rows, hazards, lazy, &pool)),
+            Ok((rows, false)) => Ok(resumable(rows, hazards, lazy, &runtime)),
             Err(_) => lazy.await,
         }
     };
@@ -121,8 +121,8 @@ pub(super) fn or_lazy(rows: RowStream, hazards: PlanHazards, lazy: LazyStart, po
 }
 
 /// Goes on with the remaining rows of `lazy` after an error that might be excluded.
-fn resumable(rows: RowStream, hazards: PlanHazards, lazy: LazyStart, pool: &Arc<dyn MemoryPool>) -> RowStream {
-    let reserve = Some((SentRows::new(reservation(pool)), lazy));
+fn resumable(rows: RowStream, hazards: PlanHazards, lazy: LazyStart, runtime: &Arc<RuntimeEnv>) -> RowStream {
+    let reserve = Some((SentRows::new(runtime), lazy));
     let batches = stream::try_unfold((rows, reserve), move |(mut rows, mut reserve)| async move {
         loop {
             let error = match rows.next().await {
@@ -144,11 +144,6 @@ fn resumable(rows: RowStream, hazards: PlanHazards, lazy: LazyStart, pool: &Arc<
     batches.boxed()
 }
 
-/// Such memory is optional, and must leave the pool's last quarter to the operators that cannot spill.
-fn reservation(pool: &Arc<dyn MemoryPool>) -> MemoryReservation {
-    MemoryConsumer::new("first rows").with_can_spill(true).register(pool)
-}
-
 fn is_speculative(hazards: PlanHazards) -> bool {
     hazards.is_speculative || hazards.may_overflow
 }
@@ -164,20 +159,22 @@ fn may_be_excluded(error: &SqlError, hazards: PlanHazards) -> bool {
 async fn hold_first_rows(
     mut rows: RowStream,
     bytes_max: usize,
-    pool: &Arc<dyn MemoryPool>,
+    runtime: &Arc<RuntimeEnv>,
     is_retried: impl Fn(&SqlError) -> bool,
 ) -> Result<(RowStream, bool), SqlError> {
-    let (mut held, mut bytes, mut memory) = (Vec::new(), 0, None);
-    let mut is_whole = true;
-    while is_whole && let Some(next) = rows.next().await {
-        match &next {
-            Err(error) if is_retried(error) => return Err(error.clone()),
-            Ok(batch) if bytes_max > 0 => bytes += size_of_val(batch) + batch_bytes(batch),
-            _ => bytes = bytes_max,
+    let (mut held, mut bytes) = (BatchSpool::new(runtime), 0);
+    let rest = loop {
+        match rows.next().await {
+            None => return Ok((held.into_stream(), true)),
+            Some(Err(error)) if is_retried(&error) => return Err(error),
+            Some(Ok(batch)) if bytes_max > 0 => {
+                bytes += size_of_val(&batch) + batch_bytes(&batch);
+                if !held.push(batch) || bytes >= bytes_max {
+                    break rows;
+                }
+            }
+            Some(next) => break stream::iter([next]).chain(rows).boxed(),
         }
-        held.push(next);
-        is_whole = bytes < bytes_max
-            && (bytes < HELD_BYTES_MAX || memory.get_or_insert_with(|| reservation(pool)).try_resize(bytes).is_ok());
-    }
-    Ok((after_held(held, memory, if is_whole { stream::empty().boxed() } else { rows }), is_whole))
+    };
+    Ok((if bytes == 0 { rest } else { held.into_stream().chain(rest).boxed() }, false))
 }

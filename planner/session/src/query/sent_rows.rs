@@ -2,19 +2,21 @@
 //! nothing new until the second plan has produced all sent rows too. So the whole is always one plan's result.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use arrow::array::{BooleanArray, RecordBatch};
+use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, UInt64Array};
 use arrow::compute::filter_record_batch;
+use arrow::datatypes::UInt64Type;
 use arrow::row::{RowConverter, SortField};
 use datafusion::execution::memory_pool::MemoryReservation;
-use futures::{StreamExt, TryStreamExt, stream};
+use datafusion::execution::runtime_env::RuntimeEnv;
+use futures::{StreamExt, TryStreamExt};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
-use meridian_proto::rows::batch_bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Most rows that are recognized in any order: 4 Mi rows x 8 bytes = 32 MiB.
-const LISTED_ROWS_MAX: usize = 4 << 20;
+use super::spool::{BatchSpool, optional_memory};
+
 /// Bytes that a row takes in the table of hashes: 12 with padding, at half of the table's load.
 const TABLE_ENTRY_BYTES: usize = 32;
 
@@ -23,56 +25,51 @@ pub(super) struct SentRows {
     /// The wrapping sum of the rows' hashes.
     digest: u128,
     /// The lower half of each hash. Without them, the second plan must begin with the sent rows.
-    listed: Option<Vec<Vec<u64>>>,
-    memory: MemoryReservation,
+    listed: Option<BatchSpool>,
+    runtime: Arc<RuntimeEnv>,
 }
 
 impl SentRows {
-    pub(super) fn new(memory: MemoryReservation) -> Self {
-        Self { count: 0, digest: 0, listed: Some(Vec::new()), memory }
+    pub(super) fn new(runtime: &Arc<RuntimeEnv>) -> Self {
+        Self { count: 0, digest: 0, listed: Some(BatchSpool::new(runtime)), runtime: Arc::clone(runtime) }
     }
 
     pub(super) fn note(&mut self, batch: &RecordBatch) -> Result<(), SqlError> {
         let hashes = hashes_of(batch)?;
         self.count += hashes.len();
         self.digest = hashes.iter().fold(self.digest, |sum, hash| sum.wrapping_add(*hash));
-        let bytes = size_of::<Vec<u64>>() + hashes.len() * size_of::<u64>();
-        match &mut self.listed {
-            Some(listed) if self.count <= LISTED_ROWS_MAX && self.memory.try_grow(bytes).is_ok() => {
-                listed.push(hashes.iter().map(|hash| *hash as u64).collect());
-            }
-            _ => {
-                self.listed = None;
-                self.memory.free();
-            }
-        }
+        let halves: ArrayRef = Arc::new(UInt64Array::from_iter_values(hashes.iter().map(|hash| *hash as u64)));
+        let halves = RecordBatch::try_from_iter([("hash", halves)])?;
+        self.listed.take_if(|listed| !listed.push(halves));
         Ok(())
     }
 
     /// The rows that were not sent yet, in their order; `None` if a sent row is not among `rows`.
     pub(super) async fn skip(mut self, mut rows: RowStream) -> Result<Option<RowStream>, SqlError> {
-        let mut counts = self.take_counts();
-        let mut unsent = Vec::new();
+        let memory = optional_memory(&self.runtime);
+        let mut counts = self.take_counts(&memory).await;
+        let mut unsent = BatchSpool::new(&self.runtime);
         while self.count > 0 {
             let Some(batch) = rows.try_next().await? else { return Ok(None) };
             let is_new: Vec<bool> =
                 hashes_of(&batch)?.into_iter().map(|hash| !self.remove(hash, counts.as_mut())).collect();
             let batch = filter_record_batch(&batch, &BooleanArray::from(is_new))?;
-            if batch.num_rows() > 0 {
-                if self.memory.try_grow(batch_bytes(&batch)).is_err() {
-                    return Ok(None);
-                }
-                unsent.push(Ok(batch));
+            if batch.num_rows() > 0 && !unsent.push(batch) {
+                return Ok(None);
             }
         }
-        Ok((self.digest == 0).then(|| after_held(unsent, Some(self.memory), rows)))
+        Ok((self.digest == 0).then(|| unsent.into_stream().chain(rows).boxed()))
     }
 
-    fn take_counts(&mut self) -> Option<HashMap<u64, u32>> {
-        let listed = self.listed.take()?;
-        self.memory.try_grow(self.count * TABLE_ENTRY_BYTES).ok()?;
+    async fn take_counts(&mut self, memory: &MemoryReservation) -> Option<HashMap<u64, u32>> {
+        let mut listed = self.listed.take()?.into_stream();
+        memory.try_grow(self.count * TABLE_ENTRY_BYTES).ok()?;
         let mut counts = HashMap::with_capacity(self.count);
-        listed.into_iter().flatten().for_each(|hash| *counts.entry(hash).or_default() += 1);
+        while let Some(hashes) = listed.try_next().await.ok()? {
+            for hash in hashes.column(0).as_primitive::<UInt64Type>().values() {
+                *counts.entry(*hash).or_default() += 1;
+            }
+        }
         Some(counts)
     }
 
@@ -87,18 +84,6 @@ impl SentRows {
         self.digest = self.digest.wrapping_sub(hash);
         true
     }
-}
-
-/// The held batches and then the rest. `memory` is freed between the two.
-pub(super) fn after_held(
-    held: Vec<Result<RecordBatch, SqlError>>,
-    memory: Option<MemoryReservation>,
-    rest: RowStream,
-) -> RowStream {
-    let counted = stream::iter(held).inspect(move |_| {
-        let _counted = &memory;
-    });
-    counted.chain(rest).boxed()
 }
 
 fn hashes_of(batch: &RecordBatch) -> Result<Vec<u128>, SqlError> {
