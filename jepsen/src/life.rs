@@ -123,6 +123,11 @@ impl Life {
         );
     }
 
+    /// Waits for a running restore, and delays the next one until the guard is dropped.
+    pub async fn pause_restores(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.application.restoring.lock().await
+    }
+
     pub fn stop(&self) {
         self.application.is_stopped.set(true);
     }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -123,7 +124,8 @@ impl Striker<'_> {
             Nemesis::SlowLink => self.slow_down(victims, &others)?,
             Nemesis::Clock => self.jump(victims).await?,
             Nemesis::Wipe => {
-                // A busy machine costs copies between faults too, and no cluster survives the wipe of a last copy.
+                // No cluster survives the wipe of a last replica. A restore makes such replicas, as does a busy machine.
+                let _paused = OptionFuture::from(self.clients.life.as_ref().map(|life| life.pause_restores())).await;
                 self.lab.wait_whole().await?;
                 self.lab.wipe(victims[0])?;
             }

@@ -24,6 +24,8 @@ pub struct Application {
     pub tick: Cell<i64>,
     pub summary: RefCell<Summary>,
     pub is_stopped: Cell<bool>,
+    /// Held during a restore, whose chunks appear with one replica.
+    pub restoring: tokio::sync::Mutex<()>,
     /// The start and the end of the last acknowledged transaction.
     pub progress_us: Cell<Option<(u64, u64)>>,
     started: Instant,
@@ -49,9 +51,9 @@ impl Application {
             let model = Model::new(vec![Row { table: Table::Tenants, device: first_device, time: 0, value: 0 }]);
             Tenant { first_device, model: RefCell::new(model), is_in_transaction: Cell::new(false) }
         };
-        let (summary, is_stopped, progress_us) = Default::default();
+        let (summary, is_stopped, restoring, progress_us) = Default::default();
         let (tenants, tick) = ((0..TENANTS).map(tenant).collect(), Cell::new(FIRST_TICK));
-        Self { gateways, tenants, tick, summary, is_stopped, progress_us, started: Instant::now() }
+        Self { gateways, tenants, tick, summary, is_stopped, restoring, progress_us, started: Instant::now() }
     }
 
     pub fn now_us(&self) -> u64 {

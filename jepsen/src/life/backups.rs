@@ -53,6 +53,7 @@ impl Application {
                 }
                 query(session, "COMMIT").await
             };
+            let _restoring = self.restoring.lock().await;
             if self.call(connection, BACKUP_CHECK, check).await.is_ok() || self.is_stopped.get() {
                 break;
             }
