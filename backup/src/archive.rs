@@ -167,6 +167,12 @@ impl Runner {
             _ => self.cluster.confirmed_view(deadline()).await?,
         };
         let name = head_of(&view).filter(|_| view.setting(ARCHIVE_START).is_some());
+        // A store that was emptied takes new steps without an error, and none of them could be restored.
+        if let Some(cached) = last_step
+            && !files.has_step(&cached.name).await?
+        {
+            *last_step = None;
+        }
         if last_step.as_ref().map(|step| step.name) != name {
             *last_step = match name {
                 Some(name) => read_head(files, name, last_step.as_ref()).await?,

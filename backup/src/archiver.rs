@@ -14,6 +14,8 @@ use crate::take::BackupOptions;
 
 /// The least pause after a step is the period divided by this.
 const PAUSE_DIVISOR: u32 = 20;
+/// Time from one failed step to the next attempt, whatever the period. Each failure is a write to the catalog.
+const STEP_RETRY_PERIOD: Duration = Duration::from_secs(2);
 /// Pause after a failed backup.
 const BACKUP_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
@@ -43,7 +45,7 @@ impl Runner {
             if let Some(error) = failure {
                 self.note_failure(&error).await;
             }
-            let pause = pause_after(started.elapsed(), period);
+            let pause = pause_after(started.elapsed(), if is_failing { STEP_RETRY_PERIOD } else { period });
             let has_changed = async { views.wait_for(|view| own_period(view) != Some(period)).await.is_ok() };
             // The timeout is the usual end of the pause.
             let _ = timeout(pause, has_changed).await;

@@ -52,14 +52,19 @@ impl StepTree {
     /// XX001 if a step is missing in between. No later state can be restored then.
     pub fn chain_upto(&self, mut time: TimeUs) -> Result<Option<StepChain>, Refusal> {
         while let Some(last) = self.steps.values().filter(|step| step.time <= time).max_by_key(|step| step.time) {
-            // A daily backup outlives the steps after it.
-            let next = self.steps.range((last.number + 1, 0)..).next().map(|((number, _), _)| *number);
-            if self.backups.contains_key(&last.nonce) && next.is_some_and(|next| next > last.number + 1) {
+            let next = self.steps.range((last.number + 1, 0)..).next().map(|(_, step)| step);
+            let after_gap = next.filter(|next| next.number > last.number + 1);
+            // A daily backup outlives the steps between it and the next backup.
+            let is_backup = |step: &StepName| self.backups.contains_key(&step.nonce);
+            if is_backup(last) && after_gap.is_some_and(|next| is_backup(next) || next.parent == 0) {
                 return Ok(None);
             }
             let mut steps = Vec::new();
             for step in std::iter::successors(Some(*last), |step| self.parent(step)) {
                 if let Some(backup) = self.backups.get(&step.nonce) {
+                    if last.time < time && after_gap.is_some_and(|next| next.parent != 0) {
+                        return Err(broken_chain(&format!("step {} is missing", last.number + 1), last.time));
+                    }
                     steps.reverse();
                     return Ok(Some(StepChain { backup: *backup, steps }));
                 }
@@ -146,6 +151,8 @@ mod tests {
     fn no_step_is_skipped() {
         let error = chain(&[1, 2, 4, 5], &[], &[1], 99).unwrap_err();
         assert!(error.contains("step 3 is missing") && error.contains("00:00:00.000020"), "{error}");
+        assert!(chain(&[1, 2, 4, 5], &[], &[1], 35).unwrap_err().contains("step 3 is missing"));
+        assert!(chain(&[1, 4, 5], &[], &[1], 35).unwrap_err().contains("step 2 is missing"));
         assert_eq!(chain(&[1, 2, 4, 5], &[], &[1], 20), Ok(vec![1, 2]));
         assert_eq!(chain(&[1, 2, 4, 5], &[], &[1, 4], 99), Ok(vec![4, 5]));
     }

@@ -13,6 +13,9 @@ use crate::archive::{first_number, head_of};
 use crate::runner::{Runner, deadline, now, with_hint};
 use crate::writer::StoreWriter;
 
+/// Age that a backup must have before the steps up to it are deleted. A standby looks for them twice a second.
+const STANDBY_GRACE: Duration = Duration::from_secs(3);
+
 impl Runner {
     /// Drops a backup of this cluster, also a damaged one. Returns a warning if its space could not be freed yet.
     pub async fn drop_backup(&self, name: &str) -> Result<Option<String>, Refusal> {
@@ -89,11 +92,14 @@ impl StoreWriter<'_> {
         own.retain(|backup| !backup.is_foreign_to(&self.ownership.timelines.own));
         let base = keep_all.and_then(|keep_all| base_of_window(&own, keep_all)).map_or(0, Backup::number);
         let kept = own.iter().filter(|backup| backup.number() >= base || is_being_restored(&view, backup.number()));
-        let first_kept = kept.filter_map(|backup| Some(backup.step()?.number)).min();
+        let oldest = kept.filter_map(|backup| Some((backup.step()?.number, age_of(backup)))).min();
+        if let Some((_, age)) = oldest.filter(|(number, _)| Some(*number) > first_number(&view)) {
+            tokio::time::sleep(STANDBY_GRACE.saturating_sub(age)).await;
+        }
         if own.iter().filter_map(Backup::step).all(|step| Some(step.number) < first_number(&view)) {
             self.runner.end_chain(&view).await?;
         }
-        self.store.archive(self.cluster).delete_below(first_kept.unwrap_or(head.number + 1)).await
+        self.store.archive(self.cluster).delete_below(oldest.map_or(head.number + 1, |(number, _)| number)).await
     }
 
     pub(crate) async fn collect(&mut self, needed: Option<u64>) -> Result<(), Refusal> {
@@ -109,8 +115,11 @@ impl StoreWriter<'_> {
 
 /// The newest of the backups that is at least so old.
 fn base_of_window(backups: &[Backup], keep_all: Duration) -> Option<&Backup> {
-    let age = |backup: &Backup| Duration::from_micros(u64::try_from(now().0 - backup.cut().time.0).unwrap_or(0));
-    backups.iter().rfind(|backup| age(backup) >= keep_all)
+    backups.iter().rfind(|backup| age_of(backup) >= keep_all)
+}
+
+fn age_of(backup: &Backup) -> Duration {
+    Duration::from_micros(u64::try_from(now().0 - backup.cut().time.0).unwrap_or(0))
 }
 
 fn is_being_restored(view: &CatalogView, number: u64) -> bool {

@@ -112,7 +112,9 @@ impl Follower<'_> {
             self.failing_since = None;
             return matches!(replayed, Ok(false));
         };
-        is_damage(error) || self.failing_since.get_or_insert_with(Instant::now).elapsed() >= STORE_PATIENCE
+        // Missing files come back when a share is mounted again.
+        error.sqlstate() == DATA_CORRUPTED
+            || self.failing_since.get_or_insert_with(Instant::now).elapsed() >= STORE_PATIENCE
     }
 
     async fn replay(
@@ -173,7 +175,9 @@ impl Follower<'_> {
             ([_, _, ..], _) => "two timelines of the source go on from the standby's position".to_owned(),
             ([], _) if !listed.is_empty() => "the source has begun its archive again".to_owned(),
             ([], Some(last)) if last > number => format!("step {number} is missing or has expired"),
-            ([], Some(last)) if last < position.number => "the store lacks the source's archive".to_owned(),
+            ([], Some(last)) if last < position.number => {
+                return Err(Refusal::catalog(UNDEFINED_FILE, "the store lacks the source's archive"));
+            }
             (next, _) => {
                 if checks_gap {
                     self.next_gap_check = Instant::now() + GAP_CHECK_PAUSE;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_proto::archive::StepName;
-use meridian_proto::sqlstate::FEATURE_NOT_SUPPORTED;
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, UNDEFINED_FILE};
 use meridian_proto::wire::{StepDescriptor, StoredObject};
 use meridian_proto::{ClusterId, Refusal};
 use object_store::ObjectStoreExt;
@@ -109,7 +109,15 @@ impl ArchiveFiles {
 
     /// Makes a step exist. Idempotent.
     pub async fn publish(&self, name: &StepName) -> Result<(), Refusal> {
-        self.store.write_empty(&self.group_path(MARKERS, name.number / GROUP_STEPS).join(name.to_string())).await
+        self.store.write_empty(&self.marker_path(name)).await
+    }
+
+    pub async fn has_step(&self, name: &StepName) -> Result<bool, Refusal> {
+        let path = self.marker_path(name);
+        match self.store.request("read", &path, self.store.objects.head(&path)).await {
+            Err(error) if error.sqlstate() == UNDEFINED_FILE => Ok(false),
+            found => found.map(|_| true),
+        }
     }
 
     /// The steps of all timelines, in the order of their numbers.
@@ -158,6 +166,10 @@ impl ArchiveFiles {
             // The next expiry tries again.
             let _ = tokio::time::timeout(self.store.timeout, removed).await;
         }
+    }
+
+    fn marker_path(&self, name: &StepName) -> Path {
+        self.group_path(MARKERS, name.number / GROUP_STEPS).join(name.to_string())
     }
 
     async fn markers_below(&self, directory: &Path) -> Result<Vec<StepName>, Refusal> {

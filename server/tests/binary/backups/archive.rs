@@ -433,3 +433,41 @@ async fn write_fixture(directory: &Path) {
         switch(&sql).await;
     }
 }
+
+#[tokio::test]
+async fn an_emptied_store_gets_a_new_backup() {
+    let folder = Folder::new();
+    let source = Node::start_with(&folder.flags());
+    let sql = source.connect().await;
+    start_archive(&sql, POLICY).await;
+    let root = cluster_directory(&folder);
+    std::fs::remove_dir_all(&root).unwrap();
+    std::fs::create_dir_all(root.join("backups")).unwrap();
+    sql.run("CREATE TABLE t AS SELECT 1 AS a").await;
+    switch(&sql).await;
+    sql.run("CALL restore_table('t', 'copy')").await;
+    assert_eq!(sql.one("TABLE copy").await, "1");
+}
+
+#[tokio::test]
+async fn promotion_waits_for_an_unmounted_share() {
+    let folder = Folder::new();
+    let (source, standby) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let (sql, follower) = (source.connect().await, standby.connect().await);
+    start_archive(&sql, POLICY).await;
+    follower.run("CALL restore_cluster(standby => true)").await;
+    follower.run("SELECT pg_wal_replay_pause()").await;
+    sql.run("CREATE TABLE t AS SELECT 1 AS a").await;
+    switch(&sql).await;
+    let root = cluster_directory(&folder);
+    std::fs::rename(&root, root.with_file_name("unmounted")).unwrap();
+    follower.run("SELECT pg_promote(false)").await;
+    follower.wait_for("SELECT replay_error IS NOT NULL FROM meridian_information.archive", &["t"]).await;
+    std::fs::rename(root.with_file_name("unmounted"), &root).unwrap();
+    follower.wait_for("SELECT pg_is_in_recovery()", &["f"]).await;
+    assert_eq!(follower.one("TABLE t").await, "1");
+}
+
+fn cluster_directory(folder: &Folder) -> PathBuf {
+    files_of(folder, "steps", "1")[0].ancestors().nth(3).unwrap().to_owned()
+}
