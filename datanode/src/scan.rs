@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -373,8 +374,8 @@ impl ChunkSource for ChunkRows {
         self.part.slots.len()
     }
 
-    fn part(&self, plan: &Arc<dyn ExecutionPlan>, slot: Option<usize>) -> Option<Arc<dyn ChunkSource>> {
-        let slots = slot.map_or_else(|| self.part.slots.clone(), |slot| vec![self.part.slots[slot]]);
+    fn part(&self, plan: &Arc<dyn ExecutionPlan>, slots: Option<Range<usize>>) -> Option<Arc<dyn ChunkSource>> {
+        let slots = slots.map_or_else(|| self.part.slots.clone(), |slots| self.part.slots[slots].to_vec());
         Some(Arc::new(Self::new(self.requests.clone(), plan, slots)))
     }
 

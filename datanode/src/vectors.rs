@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, UInt32Array};
+use arrow::buffer::BooleanBuffer;
 use datafusion::common::{DataFusionError, Result};
 use meridian_engine::leaf::EncodedRows;
 use meridian_engine::scan::paced_batch_rows;
@@ -26,6 +27,10 @@ pub(crate) fn vectors_of(rows: EncodedRows) -> impl Iterator<Item = RowVector> {
 impl EncodedColumns for EncodedRowGroup {
     fn decode(&self, column: usize, rows: Range<usize>, picked: Option<&UInt32Array>) -> Result<ArrayRef> {
         self.0.decode(column, rows, picked).map_err(|error| DataFusionError::External(Box::new(Refusal::from(error))))
+    }
+
+    fn within(&self, column: usize, rows: Range<usize>, range: (i64, i64)) -> Option<BooleanBuffer> {
+        self.0.within(column, rows, range)
     }
 
     fn value_range(&self, column: usize) -> Option<(i64, i64)> {

@@ -12,6 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicPtr, AtomicUsize};
 
+/// Sizes of zeroed blocks that are cleared here. Larger ones may stay mostly untouched.
+const CLEARED_BYTES: std::ops::Range<usize> = 16 << 10..64 << 20;
+
 /// Smallest allocation that is charged to an account: a column of 1024 numbers.
 const LARGE_BYTES: usize = 8 << 10;
 /// Entries in the table of charges. They cover 8 GiB of addresses without a collision, and unused ones take no memory.
@@ -181,6 +184,17 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Accounting<A> {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // jemalloc clears a large block by returning its pages to the kernel. A hash table then reads and writes each
+        // page, which costs two faults and an interrupt of all other cores.
+        if CLEARED_BYTES.contains(&layout.size()) {
+            // SAFETY: the caller's promises are those of `alloc`.
+            let start = unsafe { self.alloc(layout) };
+            if !start.is_null() {
+                // SAFETY: the block has this size. `black_box` keeps the compiler from making a `calloc` of both steps.
+                unsafe { std::hint::black_box(start).write_bytes(0, layout.size()) };
+            }
+            return start;
+        }
         // SAFETY: the caller's promises hold for the inner allocator.
         let start = unsafe { self.0.alloc_zeroed(layout) };
         note_allocated(start, layout.size());

@@ -3,18 +3,27 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use arrow::array::RecordBatch;
 use datafusion::common::{Result, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_plan::aggregates::AggregateExec;
+use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, PlanProperties, ReplaceChildrenOptions,
 };
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{TryStreamExt, stream};
 
+use crate::buckets::BucketAggregateExec;
 use crate::leaf::{context_of_part, pause, source_of};
 use crate::operator_methods;
+use crate::paced::PacedExec;
 use crate::pipeline::execute_input;
+
+/// Groups up to which several slots are aggregated in one run, judged by the earlier slots. A run costs some 100 us.
+const COMBINED_GROUPS_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub struct EachSlotExec {
@@ -71,14 +80,29 @@ impl ExecutionPlan for EachSlotExec {
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let (input, slots) = (Arc::clone(&self.input), source_of(&context)?.slot_count());
-        let rows_of = move |slot| {
-            let (input, context) = (Arc::clone(&input), Arc::clone(&context));
+        let may_combine = returns_all_groups(&input);
+        let group_count = Arc::new(AtomicUsize::new(0));
+        let runs = stream::try_unfold(0, move |first| {
+            let (input, context, group_count) = (Arc::clone(&input), Arc::clone(&context), Arc::clone(&group_count));
             async move {
+                if first == slots {
+                    return Ok(None);
+                }
+                let fitting = (COMBINED_GROUPS_MAX * first).checked_div(group_count.load(Ordering::Relaxed));
+                let end = slots.min(first + fitting.filter(|_| may_combine).unwrap_or(1).max(1));
                 pause(&context).await?;
-                execute_input(&input, partition, context_of_part(&context, &input, Some(slot)))
+                let rows = execute_input(&input, partition, context_of_part(&context, &input, Some(first..end)))?;
+                let count = move |batch: &RecordBatch| _ = group_count.fetch_add(batch.num_rows(), Ordering::Relaxed);
+                Result::<_>::Ok(Some((rows.inspect_ok(count), end)))
             }
-        };
-        let rows = stream::iter(0..slots).then(rows_of).try_flatten();
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), runs.try_flatten())))
     }
+}
+
+/// Whether the plan's rows tell its memory: one for each group, whose states have a fixed size.
+fn returns_all_groups(plan: &Arc<dyn ExecutionPlan>) -> bool {
+    let [input] = plan.children()[..] else { return false };
+    plan.is::<AggregateExec>() && input.is::<PacedExec>() && input.children()[0].is::<BucketAggregateExec>()
+        || (plan.is::<ProjectionExec>() || plan.is::<PacedExec>()) && returns_all_groups(input)
 }

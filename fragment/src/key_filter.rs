@@ -12,9 +12,10 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use datafusion::physical_expr::ScalarFunctionExpr;
 use datafusion::physical_expr::expressions::lit;
-use meridian_proto::rows::bits_of;
+use meridian_proto::rows::{bits_of, map_values};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::bitmap_probe::probe_bitmap;
 use crate::join::{Expression, column};
 
 /// Bits of a Bloom filter for each key. With three bits set in one word, about 1 % of other keys pass.
@@ -110,9 +111,19 @@ impl ScalarUDFImpl for MayBeKey {
         };
         let keys = keys.to_array(args.number_rows)?;
         let has = move |(word, mask): (usize, u64)| words.get(word).copied().unwrap_or(0) & mask == mask;
+        let position = |key: i64, first: i64| u32::try_from(key.wrapping_sub(first)).unwrap_or(u32::MAX);
+        let span = 64 * words.len() as i64;
         let found = match (*first, keys.as_primitive_opt::<Int32Type>()) {
-            (Some(first), Some(keys)) => bits_of(keys.values(), move |key| has(place(key.into(), first))),
-            (Some(first), None) => bits_of(numbers_of(&keys)?.values(), move |key| has(place(key, first))),
+            (Some(first), _) if span > i32::MAX.into() => {
+                bits_of(numbers_of(&keys)?.values(), move |key| has(place(key, first)))
+            }
+            // A key below the first one wraps around to a position beyond the last one.
+            (Some(first), Some(keys)) if (i64::from(i32::MIN)..i64::from(i32::MAX) - span).contains(&first) => {
+                probe_bitmap(words, &map_values(keys.values(), move |key| key.wrapping_sub(first as i32) as u32))
+            }
+            (Some(first), _) => {
+                probe_bitmap(words, &map_values(numbers_of(&keys)?.values(), move |key| position(key, first)))
+            }
             (None, _) => bits_of(numbers_of(&keys)?.values(), move |key| has(bloom_place(key, words.len()))),
         };
         Ok(ColumnarValue::Array(Arc::new(BooleanArray::new(found, keys.logical_nulls()))))

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::future::poll_fn;
+use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 
@@ -74,9 +75,9 @@ pub trait ChunkSource: Send + Sync {
         1
     }
 
-    /// The source for a part of the fragment, which may skip rows that the part's filters reject. With a `slot` below
-    /// [`Self::slot_count`] it has only that slot's rows. `None`: this source serves all parts.
-    fn part(&self, _plan: &Arc<dyn ExecutionPlan>, _slot: Option<usize>) -> Option<Arc<dyn ChunkSource>> {
+    /// The source for a part of the fragment, which may skip rows that the part's filters reject. With `slots` below
+    /// [`Self::slot_count`] it has only their rows. `None`: this source serves all parts.
+    fn part(&self, _plan: &Arc<dyn ExecutionPlan>, _slots: Option<Range<usize>>) -> Option<Arc<dyn ChunkSource>> {
         None
     }
 
@@ -119,9 +120,9 @@ pub(crate) const PART_BATCH_ROWS: usize = 8192;
 pub(crate) fn context_of_part(
     context: &Arc<TaskContext>,
     plan: &Arc<dyn ExecutionPlan>,
-    slot: Option<usize>,
+    slots: Option<Range<usize>>,
 ) -> Arc<TaskContext> {
-    match context.session_config().get_extension::<Source>().and_then(|source| source.0.part(plan, slot)) {
+    match context.session_config().get_extension::<Source>().and_then(|source| source.0.part(plan, slots)) {
         Some(source) => task_context(source, context.runtime_env(), PART_BATCH_ROWS),
         None => Arc::clone(context),
     }

@@ -31,6 +31,7 @@ pub mod only_one;
 mod fit_numeric;
 mod broadcast;
 mod barrier;
+mod bitmap_probe;
 mod key_filter;
 pub mod survey;
 pub mod gap_fill;

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::buffer::BooleanBuffer;
 use arrow::compute::{take, take_record_batch};
 use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Int64Type, SchemaRef, UInt32Type, i256};
 use datafusion::common::Result;
@@ -29,6 +30,9 @@ pub enum RowVector {
 pub trait EncodedColumns: Send + Sync {
     /// Some rows of a column, perhaps in its compact form. `picked` has ascending positions among `rows`.
     fn decode(&self, column: usize, rows: Range<usize>, picked: Option<&UInt32Array>) -> Result<ArrayRef>;
+
+    /// The rows whose integer or decimal lies in a range with both ends; `None` if they must be decoded for that.
+    fn within(&self, column: usize, rows: Range<usize>, range: (i64, i64)) -> Option<BooleanBuffer>;
 
     /// A range with all values of a column of integers or decimals; `None` if one may be NULL.
     fn value_range(&self, column: usize) -> Option<(i64, i64)>;

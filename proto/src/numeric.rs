@@ -19,7 +19,7 @@ mod bytes;
 mod natural;
 
 pub use arithmetic::{Fault, ceiling, floor, round, truncate};
-pub use bytes::{decode, encode, encode_digits, key, split_key, write_text};
+pub use bytes::{decode, decode_small, encode, encode_digits, encode_small, key, split_key, write_text};
 pub use natural::Natural;
 
 /// Most digits behind the point that are kept and shown.

@@ -178,26 +178,69 @@ pub fn bits_of_pairs<T: Copy>(left: &[T], right: &[T], test: impl Fn(T, T) -> bo
 fn word_of<T: Copy>(left: &[T], right: &[T], test: &impl Fn(T, T) -> bool) -> u64 {
     let mut bytes = [0; 64];
     for ((byte, left), right) in bytes.iter_mut().zip(left).zip(right) {
-        *byte = u8::from(test(*left, *right));
+        *byte = u8::from(test(*left, *right)).wrapping_neg();
     }
-    let mut word = [0; 8];
-    for (packed, eight) in word.iter_mut().zip(bytes.as_chunks().0) {
-        // The product gathers the lowest bits of eight bytes in its highest byte.
-        *packed = (u64::from_le_bytes(*eight).wrapping_mul(0x0102_0408_1020_4080) >> 56) as u8;
+    let mut word = 0;
+    for (sixteen, at) in bytes.as_chunks().0.iter().zip(0..) {
+        word |= sign_bits(sixteen) << (16 * at);
     }
-    u64::from_ne_bytes(word)
+    word.to_le()
+}
+
+#[cfg(target_arch = "x86_64")]
+#[inline(always)]
+fn sign_bits(bytes: &[u8; 16]) -> u64 {
+    use std::arch::x86_64::{_mm_loadu_si128, _mm_movemask_epi8};
+    // SAFETY: every x86-64 processor has SSE2, and the load of these 16 bytes needs no alignment.
+    unsafe { _mm_movemask_epi8(_mm_loadu_si128(bytes.as_ptr().cast())) }.cast_unsigned().into()
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+#[inline(always)]
+fn sign_bits(bytes: &[u8; 16]) -> u64 {
+    // The product gathers the lowest bits of eight bytes in its highest byte.
+    let gather = |eight: u64| (eight >> 7 & 0x0101_0101_0101_0101).wrapping_mul(0x0102_0408_1020_4080) >> 56;
+    bytes.as_chunks().0.iter().rfold(0, |bits, eight| bits << 8 | gather(u64::from_le_bytes(*eight)))
+}
+
+/// Maps each value, several at once. The loop of `collect` may stay outside of [`vectorised`].
+#[inline(always)]
+pub fn map_values<N: Copy, T>(values: &[N], convert: impl Fn(N) -> T) -> Vec<T> {
+    map_pairs(
+        values,
+        values,
+        #[inline(always)]
+        move |value, _| convert(value),
+    )
+}
+
+/// Like [`map_values`], for two columns of one length.
+pub fn map_pairs<A: Copy, B: Copy, T>(left: &[A], right: &[B], convert: impl Fn(A, B) -> T) -> Vec<T> {
+    let mut mapped = Vec::with_capacity(left.len());
+    let (slots, right) = (mapped.spare_capacity_mut(), &right[..left.len()]);
+    vectorised(
+        #[inline(always)]
+        move || {
+            for ((slot, left), right) in slots.iter_mut().zip(left).zip(right) {
+                slot.write(convert(*left, *right));
+            }
+        },
+    );
+    // SAFETY: the loop has written one slot for each left value.
+    unsafe { mapped.set_len(left.len()) };
+    mapped
 }
 
 /// Runs a loop with AVX2 if the processor has it. Only code that is inlined into the closure gains.
 #[inline(always)]
 pub fn vectorised<T>(work: impl FnOnce() -> T) -> T {
     #[cfg(target_arch = "x86_64")]
-    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("bmi2") {
-        #[target_feature(enable = "avx2,bmi2")]
+    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("bmi2") && is_x86_feature_detected!("popcnt") {
+        #[target_feature(enable = "avx2,bmi2,popcnt")]
         fn with_avx2<T>(work: impl FnOnce() -> T) -> T {
             work()
         }
-        // SAFETY: the processor has AVX2 and BMI2, as checked just above.
+        // SAFETY: the processor has these features, as checked just above.
         return unsafe { with_avx2(work) };
     }
     work()

@@ -55,6 +55,7 @@ pub enum Commits {
 pub struct CommittedRows {
     pub batch: RecordBatch,
     pub commits: Commits,
+    newest_commit: Ts,
     /// Number of the committed rows before these.
     first: usize,
     bytes: usize,
@@ -271,7 +272,18 @@ impl Memtable {
     fn push(&mut self, batch: RecordBatch, commits: Commits, bytes: usize) {
         self.small_tail = if batch.num_rows() < SMALL_ROWS { self.small_tail + 1 } else { 0 };
         let first = self.contents.committed.last().map_or(0, Numbered::end);
-        self.contents.committed.push(CommittedRows { batch, commits, first, bytes, findings: RefCell::default() });
+        let newest_commit = match &commits {
+            Commits::All(commit) => *commit,
+            Commits::Each(commits) => Ts(commits.iter().copied().max().unwrap_or(0)),
+        };
+        self.contents.committed.push(CommittedRows {
+            batch,
+            commits,
+            newest_commit,
+            first,
+            bytes,
+            findings: RefCell::default(),
+        });
     }
 
     fn merge_small_tail(&mut self) -> Result<(), ArrowError> {
@@ -351,9 +363,8 @@ impl CommittedRows {
     /// Which rows are seen: all, none, or a mask.
     fn seen(&self, view: &View) -> Seen {
         match &self.commits {
-            Commits::All(commit) if view.sees(*commit) => Seen::All,
+            _ if view.sees(self.newest_commit) => Seen::All,
             Commits::All(_) => Seen::None,
-            Commits::Each(commits) if commits.iter().all(|commit| view.sees(Ts(*commit))) => Seen::All,
             Commits::Each(commits) => Seen::Some(commits.iter().map(|commit| view.sees(Ts(*commit))).collect()),
         }
     }

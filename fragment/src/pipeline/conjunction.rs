@@ -100,6 +100,11 @@ impl Comparison {
     /// `None` for values that only the expression can compare.
     fn test(&self, frame: &mut VectorFrame) -> Result<Option<BooleanBuffer>> {
         let (Self::Range(at, ..) | Self::Float(at, ..) | Self::Less { columns: [at, _], .. }) = *self;
+        if let Self::Range(_, low, high) = *self
+            && let Some(bits) = frame.within(at, (low, high))
+        {
+            return Ok(Some(bits));
+        }
         let column = frame.compact(at)?;
         let bits = match *self {
             Self::Range(_, low, high) => within(&column, low, high),

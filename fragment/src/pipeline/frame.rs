@@ -12,6 +12,9 @@ use meridian_proto::rows::vectorised;
 
 use crate::vector::{EncodedColumns, RowVector, batch_of, expand};
 
+/// Bits for each set one from which these are found one by one.
+const SPARSE_BITS_MIN: usize = 128;
+
 pub(super) struct VectorFrame {
     pub schema: SchemaRef,
     pub columns: Vec<LazyColumn>,
@@ -79,6 +82,12 @@ impl VectorFrame {
         source.value_range(*column)
     }
 
+    /// Tests a column for a range without decoding it, if no row was dropped yet.
+    pub fn within(&self, at: usize, range: (i64, i64)) -> Option<BooleanBuffer> {
+        let LazyColumn::Encoded { source, column, rows } = &self.columns[at] else { return None };
+        self.selections.is_empty().then(|| source.within(*column, rows.clone(), range))?
+    }
+
     pub fn has_encoded(&self) -> bool {
         self.columns.iter().any(|column| matches!(column, LazyColumn::Encoded { .. }))
     }
@@ -122,6 +131,11 @@ static SET_BITS: [([u8; 8], u8); 256] = {
 
 /// The positions of `count` set bits. Each byte writes eight of them, so no branch depends on a single bit.
 fn positions(bits: &BooleanBuffer, count: usize) -> Vec<u32> {
+    if count * SPARSE_BITS_MIN < bits.len() {
+        let mut positions = Vec::with_capacity(count);
+        positions.extend(bits.set_indices_u32());
+        return positions;
+    }
     let (mut positions, mut next) = (vec![0; count + 8], 0);
     vectorised(
         #[inline(always)]

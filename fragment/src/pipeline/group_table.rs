@@ -183,7 +183,12 @@ impl CodeGroups {
         let Some((numbers, count)) = combinations(&keys) else { return intern(keys) };
         self.forget_unless_of(&keys, count);
         let (known, mut first_rows) = (&mut self.groups[..], Vec::new());
-        for (row, number) in (0..).zip(&numbers) {
+        let mut groups = look_up(known, &numbers);
+        let has_new = vectorised(
+            #[inline(always)]
+            || groups.iter().fold(0, |bits, group| bits | group),
+        ) == UNKNOWN as usize;
+        for (row, number) in (0..).zip(if has_new { &numbers[..] } else { &[] }) {
             if known[*number] == UNKNOWN {
                 known[*number] = 0;
                 first_rows.push(row);
@@ -194,8 +199,9 @@ impl CodeGroups {
             for (row, group) in first_rows.values().iter().zip(intern(take_arrays(&keys, &first_rows, None)?)?) {
                 known[numbers[*row as usize]] = group as u32;
             }
+            groups = look_up(known, &numbers);
         }
-        Ok(numbers.into_iter().map(move |number| known[number] as usize).collect())
+        Ok(groups)
     }
 
     /// Numbers keep their meaning only while all keys have the same dictionaries.
@@ -207,6 +213,10 @@ impl CodeGroups {
             *self = Self { dictionaries: entries, groups: vec![UNKNOWN; count] };
         }
     }
+}
+
+fn look_up(groups: &[u32], numbers: &[usize]) -> Vec<usize> {
+    numbers.iter().map(|number| groups[*number] as usize).collect()
 }
 
 fn widened(range: (i64, i64), keys: &Int64Array) -> (i64, i64) {

@@ -9,7 +9,7 @@ use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::ScalarFunctionExpr;
 use datafusion::physical_expr::expressions::{CastExpr, Literal};
 use meridian_hyperfunctions::decimals::operator_of;
-use meridian_proto::rows::vectorised;
+use meridian_proto::rows::{map_pairs, vectorised};
 
 use super::frame::VectorFrame;
 use crate::join::{Expression, position_of};
@@ -57,9 +57,9 @@ impl IntegerExpr {
             &Self::Linear { ref input, factor, addend } => input.bounded(frame)?.and_then(|(values, bound)| {
                 let bound = bound.checked_mul(factor.checked_abs()?)?.checked_add(addend.checked_abs()?)?;
                 let values = match factor {
-                    1 => combine(&values, &values, |value, _| addend + value),
-                    -1 => combine(&values, &values, |value, _| addend - value),
-                    _ => combine(&values, &values, |value, _| value * factor + addend),
+                    1 => combine(&values, &values, move |value, _| addend + value),
+                    -1 => combine(&values, &values, move |value, _| addend - value),
+                    _ => combine(&values, &values, move |value, _| value * factor + addend),
                 };
                 Some((values, bound))
             }),
@@ -67,6 +67,13 @@ impl IntegerExpr {
                 left.1.checked_add(right.1).map(|bound| (combine(&left.0, &right.0, |a, b| a + b), bound))
             }),
             Self::Product(sides) => sides[0].bounded(frame)?.zip(sides[1].bounded(frame)?).and_then(|(left, right)| {
+                // AVX2 multiplies 32 bits in one instruction, and 64 in seven.
+                if left.1.max(right.1) <= i32::MAX.into() {
+                    return Some((
+                        combine(&left.0, &right.0, |a, b| i64::from(a as i32) * i64::from(b as i32)),
+                        left.1 * right.1,
+                    ));
+                }
                 left.1.checked_mul(right.1).map(|bound| (combine(&left.0, &right.0, |a, b| a * b), bound))
             }),
         })
@@ -197,14 +204,6 @@ pub(super) fn magnitude(values: &[i64]) -> Option<i64> {
 }
 
 fn combine(left: &Int64Array, right: &Int64Array, operator: impl Fn(i64, i64) -> i64) -> Int64Array {
-    let mut values = left.values().to_vec();
-    vectorised(
-        #[inline(always)]
-        || {
-            for (value, other) in values.iter_mut().zip(right.values()) {
-                *value = operator(*value, *other);
-            }
-        },
-    );
+    let values = map_pairs(left.values(), right.values(), operator);
     Int64Array::new(values.into(), NullBuffer::union(left.nulls(), right.nulls()))
 }

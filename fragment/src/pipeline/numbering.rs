@@ -3,6 +3,7 @@
 
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::datatypes::UInt32Type;
+use meridian_proto::rows::map_pairs;
 
 /// Places in the table of one column's values. A quarter of them may be used, so that most values meet no other.
 const PLACES: usize = 256;
@@ -17,10 +18,9 @@ pub(super) fn combinations(keys: &[ArrayRef]) -> Option<(Vec<usize>, usize)> {
     for key in keys {
         let values = if let Some(dictionary) = key.as_dictionary_opt::<UInt32Type>() {
             let step = count as u32;
-            combined
-                .iter_mut()
-                .zip(dictionary.keys().values())
-                .for_each(|(number, code)| *number += *code as usize * step as usize);
+            combined = map_pairs(&combined, dictionary.keys().values(), move |number, code| {
+                number + code as usize * step as usize
+            });
             dictionary.values().len()
         } else if let Some(strings) = key.as_string_opt() {
             number_texts(strings, &mut combined, count)?

@@ -9,7 +9,7 @@ use arrow::compute::nullif;
 use arrow::datatypes::UInt64Type;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
-use meridian_proto::numeric::{Numeric, encode, round};
+use meridian_proto::numeric::{Numeric, decode_small, encode, round};
 
 use crate::number::numerics::{Numbers, collect, refused};
 
@@ -89,7 +89,22 @@ pub(crate) fn scalar(value: Option<&Numeric>) -> ScalarValue {
 impl Accumulator for NumericSum {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.count += (values[0].len() - values[0].null_count()) as u64;
-        self.each(&values[0], Self::add)
+        let Some(strings) = values[0].as_binary_opt::<i64>() else { return self.each(&values[0], Self::add) };
+        let numbers = Numbers::Unlimited(strings);
+        // Numbers of few digits are added up as integers, one sum for each scale.
+        let mut sums = [None::<i128>; 24];
+        for row in (0..strings.len()).filter(|row| strings.is_valid(*row)) {
+            match decode_small(strings.value(row))
+                .and_then(|(digits, scale)| Some((digits, sums.get_mut(scale as usize)?)))
+            {
+                Some((digits, sum)) => *sum.get_or_insert(0) += i128::from(digits),
+                None => self.add(&numbers.value(row)?)?,
+            }
+        }
+        (0..)
+            .zip(sums)
+            .filter_map(|(scale, sum)| Some(Numeric::of_decimal(sum?, scale)))
+            .try_for_each(|sum| self.add(&sum))
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {

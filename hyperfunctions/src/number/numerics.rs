@@ -7,7 +7,7 @@ use arrow::array::{Array, ArrayRef, AsArray, BinaryBuilder, LargeBinaryArray, La
 use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Field, Int16Type, Int32Type, Int64Type};
 use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err};
 use datafusion::logical_expr::ScalarUDF;
-use meridian_proto::numeric::{Decimal, Fault, Natural, Numeric, decode, encode, key};
+use meridian_proto::numeric::{Decimal, Fault, Natural, Numeric, decode, encode, encode_small, key};
 use meridian_proto::sqlstate::{DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED, SqlType};
 
@@ -112,6 +112,16 @@ impl<'a> Numbers<'a> {
         })
     }
 
+    /// The digits and the scale of a decimal, if they fit.
+    fn small(&self, row: usize) -> Option<(i64, u32)> {
+        let (digits, scale) = match self {
+            Self::Decimals(column, scale) => (column.as_primitive::<Decimal128Type>().value(row), scale),
+            Self::WideDecimals(column, scale) => (column.as_primitive::<Decimal256Type>().value(row).to_i128()?, scale),
+            Self::Integers(_) | Self::Unlimited(_) => return None,
+        };
+        Some((digits.try_into().ok()?, (*scale).try_into().ok()?))
+    }
+
     fn is_older(&self) -> bool {
         let older = SqlType::Numeric(Some(NUMERIC_UNLIMITED)).arrow();
         matches!(self, Self::Decimals(column, _) if *column.data_type() == older)
@@ -130,7 +140,8 @@ impl<'a> Numbers<'a> {
                 let mut value = column.as_primitive::<Decimal128Type>().value(row);
                 let mut scale = *scale;
                 // Older columns without limits do not store how many trailing zeros were written.
-                while self.is_older() && scale > 0 && value % 10 == 0 {
+                let is_older = scale == NUMERIC_UNLIMITED.1 && self.is_older();
+                while is_older && scale > 0 && value % 10 == 0 {
                     (value, scale) = (value / 10, scale - 1);
                 }
                 Numeric::of_decimal(value, scale)
@@ -233,7 +244,9 @@ pub(crate) fn keys(column: &ArrayRef) -> Result<ArrayRef> {
             Numbers::Unlimited(values) => builder.append_value(key(values.value(row))),
             numbers => {
                 bytes.clear();
-                encode(&numbers.value(row)?, &mut bytes);
+                if !numbers.small(row).is_some_and(|(digits, scale)| encode_small(digits, scale, &mut bytes)) {
+                    encode(&numbers.value(row)?, &mut bytes);
+                }
                 builder.append_value(key(&bytes));
             }
         }

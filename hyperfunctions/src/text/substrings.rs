@@ -175,6 +175,10 @@ fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
     // An array has 32-bit offsets, so the length of a value fits an i32.
     let lengths: Int32Array = match columns[0].data_type() {
         DataType::Binary => columns[0].as_binary::<i32>().iter().map(|v| v.map(|v| v.len() as i32)).collect(),
+        _ if texts_of(&columns[0]).is_ascii() => {
+            let lengths = texts_of(&columns[0]).offsets().lengths().map(|length| length as i32);
+            Int32Array::new(lengths.collect(), columns[0].nulls().cloned())
+        }
         _ => texts_of(&columns[0]).iter().map(|text| text.map(|text| text.chars().count() as i32)).collect(),
     };
     Ok(Arc::new(lengths))

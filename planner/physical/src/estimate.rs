@@ -190,7 +190,11 @@ pub(crate) fn inner_rows(left: f64, right: f64, keys: &[(f64, f64)], filters: us
     let values = || keys.iter().map(|(left, right)| left.max(*right));
     // Several keys are rarely independent. Together they are taken for a key of the smaller side at best.
     let together = values().product::<f64>().min(left.min(right)).max(values().fold(1.0, f64::max));
-    left * right / together * UNKNOWN_SHARE.powi(filters.min(2) as i32)
+    // A filter on the smaller side has removed values of that key, which the larger side still has.
+    let sides = || keys.iter().map(|(one, other)| if left <= right { (*one, *other) } else { (*other, *one) });
+    let kept = sides().map(|(smaller, _)| smaller).product::<f64>().min(left.min(right));
+    let unfiltered = kept * sides().map(|(smaller, larger)| larger / smaller).fold(1.0, f64::max);
+    left * right / together.max(unfiltered) * UNKNOWN_SHARE.powi(filters.min(2) as i32)
 }
 
 /// The share of the left rows that have a partner.

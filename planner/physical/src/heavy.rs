@@ -32,6 +32,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 
+use crate::dense_keys::with_dense_keys;
 use crate::many_groups::with_many_groups;
 use crate::operators::facts_of;
 use crate::remote_scan::RemoteScanExec;
@@ -93,7 +94,7 @@ pub fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Re
         if !facts_of(node.as_ref()).is_heavy {
             return Ok(Transformed::no(node));
         }
-        let node = counted(with_stop(node, cancel)?);
+        let node = counted(with_dense_keys(with_stop(node, cancel)?));
         Ok(Transformed::yes(Arc::new(YieldingExec(node)) as Arc<dyn ExecutionPlan>))
     });
     DEFERRAL.apply_to(&with_many_groups(rewritten?.data)?)

@@ -17,6 +17,7 @@ pub mod survey;
 pub mod latest_time;
 pub mod table;
 pub mod side;
+mod dense_keys;
 pub mod estimate;
 pub mod aggregates;
 pub mod rules;

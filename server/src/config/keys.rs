@@ -278,7 +278,7 @@ pub const KEYS: &[Key] = &[
         name: "data.page_cache",
         form: Form::Bytes,
         default: "128MiB",
-        meaning: "memory for pages of a shard's segments that may be read again; 0: none; the default shrinks to fit node.memory",
+        meaning: "memory for pages of a shard's segments that may be read again; 0: none; the default shrinks or grows with node.memory",
     },
     Key {
         name: "data.memory_wait",

@@ -89,6 +89,10 @@ impl MemoryKeys {
             let (room_mib, wanted_mib) = (room.saturating_sub(sum(false)) >> 20, (sum(true) >> 20).max(1));
             [budgets.memtable, budgets.scans, budgets.rewrites, budgets.page_cache] =
                 self.shard.map(|key| key.at_most((key.bytes / wanted_mib).saturating_mul(room_mib)));
+            // Reads bypass the kernel's cache, so memory that no budget takes would stay unused.
+            if page_cache.is_default {
+                budgets.page_cache += (limit / 4 * 3).saturating_sub(budgets.sum()) / 2 / shard_count;
+            }
         }
         budgets
     }
@@ -217,7 +221,8 @@ mod tests {
         }
         assert_eq!(budgets(64 * MIB, &[], true, 4).memtable, BUDGET_BYTES_MIN);
         let ample = budgets(65536 * MIB, &[], true, 4);
-        assert_eq!((ample.memtable, ample.page_cache, ample.messages), (256 * MIB, 128 * MIB, 128 * MIB));
+        assert_eq!((ample.memtable, ample.messages), (256 * MIB, 128 * MIB));
+        assert!(ample.page_cache > 1024 * MIB, "{ample:?}");
         let mixed = budgets(1024 * MIB, &[("data.memtable", "512MiB"), ("data.page_cache", "0")], false, 1);
         assert_eq!((mixed.memtable, mixed.scans / MIB, mixed.page_cache), (512 * MIB, 42, 0));
         assert_eq!((ample.deletions, mixed.deletions), (2048 * MIB, 128 * MIB));

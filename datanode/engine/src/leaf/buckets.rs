@@ -418,7 +418,7 @@ fn has_buckets(grid: Option<Grid>, least: i64, greatest: i64) -> bool {
 /// Rows of the range that may lie between two times; exactly those if the times ascend.
 fn within_times(times: &[i64], range: Range<usize>, (low, high): (i64, i64)) -> Range<usize> {
     let within = &times[range.clone()];
-    if (low == i64::MIN && high == i64::MAX) || !within.is_sorted() {
+    if (low == i64::MIN && high == i64::MAX) || are_all_within(within, low, high) || !within.is_sorted() {
         return range;
     }
     let start = range.start + within.partition_point(|time| *time < low);

@@ -4,11 +4,12 @@
 use std::ops::Range;
 
 use arrow::array::{Array, ArrayRef, UInt32Array};
+use arrow::buffer::BooleanBuffer;
 use arrow::compute::take;
 
 use super::ranges::RowRanges;
 use crate::error::{EngineError, flaw};
-use crate::segment::SharedPage;
+use crate::segment::{PageRows, SharedPage};
 
 /// Rows of a vector for each picked one from which skipping blocks saves more than the list of ranges costs.
 const SPARSE_ROWS_MIN: usize = 64;
@@ -59,21 +60,44 @@ impl EncodedRows {
         picked: Option<&UInt32Array>,
     ) -> Result<ArrayRef, EngineError> {
         let page = &self.pages[column];
+        if let Some(narrow) = &page.narrow {
+            let hull = self.hull(&vector);
+            return Ok(match picked {
+                _ if hull.len() > vector.len() => narrow.decode(&PageRows::Picked(0, &self.stored_rows(hull, picked))),
+                Some(picked) => narrow.decode(&PageRows::Picked(hull.start, picked.values())),
+                None => narrow.decode(&PageRows::Range(hull)),
+            });
+        }
         let all = match (page.decode_whole(self.rows.as_slice())?, picked) {
             (Some(whole), _) => whole.slice(vector.start, vector.len()),
             (None, Some(picked)) if page.has_plain_strings() || picked.len() * SPARSE_ROWS_MIN <= vector.len() => {
                 let rows = picked.values().iter().map(|at| self.stored_row(vector.start + *at as usize));
                 return page.decode_part(rows.map(|row| row..row + 1).collect::<RowRanges>().as_slice());
             }
-            (None, _) => {
-                let hull = self.stored_row(vector.start)..self.stored_row(vector.end - 1) + 1;
-                page.decode_part(&self.rows.within(hull).collect::<Vec<_>>())?
-            }
+            (None, _) => page.decode_part(&self.rows.within(self.hull(&vector)).collect::<Vec<_>>())?,
         };
         match picked {
             Some(picked) => take(&all, picked, None).map_err(flaw),
             None => Ok(all),
         }
+    }
+
+    /// The rows of a vector whose integer lies in a range with both ends; `None` if they must be decoded for that.
+    #[must_use]
+    pub fn within(&self, column: usize, vector: Range<usize>, range: (i64, i64)) -> Option<BooleanBuffer> {
+        let narrow = self.pages[column].narrow.as_ref()?;
+        narrow.within(Some(self.hull(&vector)).filter(|hull| hull.len() == vector.len())?, range)
+    }
+
+    /// The stored rows from a vector's first to its last.
+    fn hull(&self, vector: &Range<usize>) -> Range<usize> {
+        self.stored_row(vector.start)..self.stored_row(vector.end - 1) + 1
+    }
+
+    fn stored_rows(&self, hull: Range<usize>, picked: Option<&UInt32Array>) -> Vec<u32> {
+        let mut rows = Vec::with_capacity(hull.len());
+        self.rows.within(hull).for_each(|range| rows.extend(range.start as u32..range.end as u32));
+        picked.map(|picked| picked.values().iter().map(|at| rows[*at as usize]).collect()).unwrap_or(rows)
     }
 
     fn stored_row(&self, number: usize) -> usize {

@@ -24,6 +24,8 @@ const GROUP_BYTES: usize = 48;
 /// Bytes of a group's measure: its value, whether there is one, and the time of a first or last value.
 const MEASURE_BYTES: usize = 49;
 
+/// Buckets that may move aside for an earlier one. Moving more costs as much as a hash table.
+const MOVED_BUCKETS_MAX: usize = 32;
 /// The type of sums of integers.
 pub(super) const SUM_OF_INTEGERS: DataType = DataType::Decimal128(38, 0);
 
@@ -59,7 +61,25 @@ pub struct GroupStates {
 struct Places {
     /// Bucket of the last look-up, and its slot.
     last: Option<(i64, u32)>,
-    slots: FastMap<i64, u32>,
+    /// Buckets in ascending order, as most of them arrive.
+    sorted: Vec<(i64, u32)>,
+    /// Buckets that came too far out of order.
+    late: FastMap<i64, u32>,
+}
+
+impl Places {
+    /// The slot of a bucket, which becomes `next` if it is new.
+    fn find_or_add(&mut self, start: i64, next: u32) -> u32 {
+        match self.sorted.binary_search_by_key(&start, |(known, _)| *known) {
+            Ok(at) => self.sorted[at].1,
+            // The later buckets only become more, so a late one is always sought here.
+            Err(at) if self.sorted.len() - at > MOVED_BUCKETS_MAX => *self.late.entry(start).or_insert(next),
+            Err(at) => {
+                self.sorted.insert(at, (start, next));
+                next
+            }
+        }
+    }
 }
 
 /// Values of one measure, by slot.
@@ -135,6 +155,7 @@ impl Groups {
         };
         let rows = converter.convert_columns(columns)?;
         let mut ids = Vec::with_capacity(count);
+        self.ids.reserve(count.saturating_sub(self.ids.len()));
         for row in &rows {
             let bytes: &[u8] = row.as_ref();
             ids.push(match self.ids.get(bytes) {
@@ -169,10 +190,10 @@ impl Groups {
         let next = self.keys.len() as u32;
         // A key with a single bucket needs no table.
         let slot = places.last.map_or(next, |last| {
-            if places.slots.is_empty() {
-                places.slots.insert(last.0, last.1);
+            if places.sorted.is_empty() {
+                places.sorted.push(last);
             }
-            *places.slots.entry(start).or_insert(next)
+            places.find_or_add(start, next)
         });
         places.last = Some((start, slot));
         if slot == next {
@@ -315,7 +336,11 @@ impl<T: Copy + Default> Known<T> {
 
     /// Stores a value, or what `merge` makes of it and the stored one.
     fn merge(&mut self, slot: usize, value: T, merge: impl FnOnce(T, T) -> T) {
-        self.grow(slot + 1);
+        if slot >= self.values.len() {
+            self.grow(slot);
+            self.values.push(value);
+            return self.valid.push(true);
+        }
         self.values[slot] = if self.valid[slot] { merge(self.values[slot], value) } else { value };
         self.valid[slot] = true;
     }
@@ -498,11 +523,11 @@ fn end_value(
 
 /// Order of doubles in SQL: NaN is the greatest. Of equal zeros the first one stays.
 fn lesser(a: f64, b: f64) -> f64 {
-    if b < a || (a.is_nan() && !b.is_nan()) { b } else { a }
+    std::hint::select_unpredictable((b < a) | (a.is_nan() & !b.is_nan()), b, a)
 }
 
 fn greater(a: f64, b: f64) -> f64 {
-    if b > a || (b.is_nan() && !a.is_nan()) { b } else { a }
+    std::hint::select_unpredictable((b > a) | (b.is_nan() & !a.is_nan()), b, a)
 }
 
 /// Values per step, which the compiler keeps in vector registers.

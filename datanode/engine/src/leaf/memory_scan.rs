@@ -336,6 +336,7 @@ impl<'a> IndexedScan<'a> {
         }
         let mut added = 0;
         for ((block, selected), keys) in self.series.iter().zip(keys) {
+            self.index.borrow().prefetch_newest(selected.set_indices().map(|series| block.ids.start + series));
             let groups = search.key_ids(&keys, selected.count_set_bits())?;
             let (mut rows, mut runs) = ((Vec::new(), Vec::new()), Vec::new());
             for (run, series) in selected.set_indices().enumerate() {

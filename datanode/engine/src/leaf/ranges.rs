@@ -64,6 +64,9 @@ impl RowRanges {
     /// One bit for each of these rows: whether `other` has it.
     #[must_use]
     pub fn bits_of(&self, other: &Self) -> BooleanBuffer {
+        if self == other {
+            return BooleanBuffer::new_set(self.count());
+        }
         let mut bits = BooleanBufferBuilder::new(self.count());
         for range in &self.0 {
             let mut next = range.start;
@@ -96,7 +99,7 @@ impl RowRanges {
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
         let (mut a, mut b) = (self.0.as_slice(), other.0.as_slice());
-        let mut both = Self::default();
+        let mut both = Self(Vec::with_capacity(a.len().max(b.len())));
         while let ([first, rest_a @ ..], [second, rest_b @ ..]) = (a, b) {
             let start = first.start.max(second.start);
             both.push(start..first.end.min(second.end).max(start));
@@ -124,7 +127,7 @@ impl RowRanges {
     /// The rows whose bit is set; `bits` has one bit for each of the rows.
     #[must_use]
     pub fn keep(&self, bits: &BooleanBuffer) -> Self {
-        let mut kept = Self::default();
+        let mut kept = Self(Vec::with_capacity(self.0.len()));
         // `first` is the bit of the first row in `ranges`.
         let (mut ranges, mut first) = (self.0.as_slice(), 0);
         for (mut start, end) in bits.set_slices() {
@@ -146,8 +149,9 @@ impl RowRanges {
 
 impl FromIterator<Range<usize>> for RowRanges {
     fn from_iter<T: IntoIterator<Item = Range<usize>>>(ranges: T) -> Self {
-        let mut collected = Self::default();
-        ranges.into_iter().for_each(|range| collected.push(range));
+        let ranges = ranges.into_iter();
+        let mut collected = Self(Vec::with_capacity(ranges.size_hint().0));
+        ranges.for_each(|range| collected.push(range));
         collected
     }
 }

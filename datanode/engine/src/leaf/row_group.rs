@@ -31,6 +31,8 @@ use crate::segment::{RowGroupRows, SegmentReader};
 
 /// Rows stay encoded if they are at least 1 / 4 of their row group. A tail covers no more.
 const ENCODED_PART: usize = 4;
+/// Rows of a series below which a plan tests rows faster than the directory yields their ranges.
+const SERIES_ROWS_MIN: usize = 8;
 
 pub struct RowGroupScan<'a, F: DiskFile> {
     pub reader: &'a Rc<SegmentReader<F>>,
@@ -228,6 +230,10 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         columns: &[Column],
         predicates: &[SeriesPredicate],
     ) -> Result<(Found, Option<EncodedRows>), EngineError> {
+        let directory = (!predicates.is_empty()).then(|| self.cache.runs(self.reader, self.row_group)).flatten();
+        let tests_rows = directory.is_some_and(|runs| runs.len() * SERIES_ROWS_MIN > self.row_count())
+            && predicates.iter().all(|predicate| predicate.labels.is_empty());
+        let predicates = if tests_rows { &[] } else { predicates };
         let (mut left, runs, by_row) =
             self.narrow_by_directories(RowRanges::all(self.row_count()), predicates, None).await?;
         if left.rows.count() * ENCODED_PART < self.row_count() {
@@ -236,7 +242,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             return Ok((self.gather(columns, runs.as_deref(), left).await?, None));
         }
         self.hide_unseen(&mut left).await?;
-        let (pages, bytes_read) = self.reader.share_pages(self.row_group, columns).await?;
+        let (pages, bytes_read) = self.reader.share_pages(self.row_group, columns, &breathe).await?;
         let found =
             Found { columns: Vec::new(), rows: 0, is_exact: false, bytes_read: left.columns.bytes_read + bytes_read };
         Ok((found, Some(EncodedRows::new(pages, left.rows))))

@@ -124,6 +124,12 @@ impl SeriesIndex {
         &upto[start_of_suffix(upto, |time| time >= low)..]
     }
 
+    /// Loads the newest postings of many series at once. Each search would else wait for its own cache misses.
+    pub(super) fn prefetch_newest(&self, ids: impl Iterator<Item = usize>) {
+        let newest = ids.flat_map(|id| self.postings[id].rows.iter().rev().step_by(64 / size_of::<Posting>()).take(4));
+        std::hint::black_box(newest.fold(0, |bits, posting| bits | posting.row));
+    }
+
     fn add_series(&mut self, key: &[u8]) -> u32 {
         let id = self.postings.len() as u32;
         self.ids.insert(key.into(), id);

@@ -22,6 +22,7 @@ mod footer;
 mod bundle;
 mod pieces;
 
+mod narrow_page;
 mod page_cache;
 mod piece_writer;
 mod reader;
@@ -42,6 +43,7 @@ pub use arbitrary::{decode_arbitrary, footer_arbitrary, pieces_arbitrary, round_
 pub use decode::Terms;
 pub(crate) use encode::ColumnEncoder;
 pub use footer::SegmentSummary;
+pub use narrow_page::{NarrowPage, PageRows};
 pub use page_cache::{FilePages, PageCache, PageCacheFigures, ReadAhead};
 pub use pieces::{PieceColumn, Pieces};
 pub use reader::{Commits, RowGroup, RowGroupRows, SegmentExpectation, SegmentReader};

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::narrow_page::NarrowPage;
 use super::pieces::{PieceColumn, Pieces};
 
 /// Bytes of an entry beside its contents.
@@ -26,6 +27,10 @@ const COUNTERS_PER_PAGE: u64 = 4;
 const COUNT_MAX: u8 = 15;
 /// Number of uses after which all counts are halved, so that old requests count less than new ones.
 const USES_MAX: usize = 4 * COUNTERS;
+/// Uses of a narrow page that count as one use of a stored page, which is smaller and spares a read of the disk.
+const NARROW_USES: u8 = 4;
+/// Tells the key of a narrow page from the offset of its stored form. Pages are longer than this.
+const NARROW_OFFSET: u64 = 1;
 
 /// Cached form of a page.
 #[derive(Clone)]
@@ -34,6 +39,8 @@ pub enum Held {
     Stored(Arc<[u8]>),
     /// A page without its zstd. It only borrows spare room, and gives way to any other page.
     Decompressed(Arc<[u8]>),
+    /// A page that is ready for scans, beside its stored form.
+    Narrow(Arc<NarrowPage>),
     Pieces(Rc<Pieces>),
     PieceColumn(Rc<PieceColumn>),
 }
@@ -42,6 +49,7 @@ impl Held {
     fn bytes(&self) -> usize {
         match self {
             Self::Stored(page) | Self::Decompressed(page) => page.len(),
+            Self::Narrow(page) => page.memory_bytes(),
             Self::Pieces(pieces) => pieces.memory_bytes(),
             Self::PieceColumn(column) => column.memory_bytes(),
         }
@@ -112,23 +120,25 @@ impl PageCache {
     }
 
     /// Whether there is room for a page. Evicts pages for it that were requested less often.
-    fn makes_room(&self, key: u64, bytes: usize) -> bool {
+    fn makes_room(&self, worth: u8, bytes: usize) -> bool {
         if bytes > self.bytes_max / LARGE_PART {
             return false;
         }
         while self.bytes.get() + bytes > self.bytes_max {
             let Some(oldest) = self.oldest() else { return false };
-            let uses = self.uses.borrow();
-            if uses.of(key) <= uses.of(oldest.key()) && !matches!(oldest.held, Held::Decompressed(_)) {
+            if worth <= self.worth(oldest.key(), &oldest.held) && !matches!(oldest.held, Held::Decompressed(_)) {
                 self.clock.borrow_mut().push_back(Rc::downgrade(&oldest));
                 return false;
             }
-            drop(uses);
             if let Some(file) = oldest.file.upgrade() {
                 file.entries.borrow_mut().remove(&oldest.offset);
             }
         }
         true
+    }
+
+    fn worth(&self, key: u64, held: &Held) -> u8 {
+        self.uses.borrow().of(key) * if matches!(held, Held::Narrow(_)) { 1 } else { NARROW_USES }
     }
 
     /// Takes the next entry out of the clock that was not used since the hand last passed it.
@@ -211,7 +221,7 @@ impl FilePages {
         let (key, bytes) = (self.key(offset), held.bytes() + ENTRY_BYTES);
         let replaced = self.entries.borrow_mut().remove(&offset);
         drop(replaced);
-        if !self.cache.makes_room(key, bytes) {
+        if !self.cache.makes_room(self.cache.worth(key, held), bytes) {
             return;
         }
         let (total, entries) = (Rc::clone(&self.cache.bytes), Rc::clone(&self.cache.entries));
@@ -221,6 +231,29 @@ impl FilePages {
         let entry = Rc::new(Entry { file, number: self.number, offset, held, bytes, is_used, total, entries });
         self.cache.remember(&entry);
         self.entries.borrow_mut().insert(offset, entry);
+    }
+
+    /// The narrow form of a stored page. It is built for the page's second scan, if `bytes_max` bytes are to be had.
+    pub fn narrow(
+        &self,
+        offset: u64,
+        bytes_max: usize,
+        build: impl FnOnce() -> Option<NarrowPage>,
+    ) -> Option<Arc<NarrowPage>> {
+        let key = self.key(offset + NARROW_OFFSET);
+        let earlier_uses = self.cache.uses.borrow().of(key);
+        self.cache.uses.borrow_mut().note(key);
+        if let Some(entry) = self.entries.borrow().get(&(offset + NARROW_OFFSET))
+            && let Held::Narrow(page) = &entry.held
+        {
+            entry.is_used.set(true);
+            return Some(Arc::clone(page));
+        }
+        // The pages of one scan differ by at most one use, and must not evict each other.
+        let worth = earlier_uses.checked_sub(1).filter(|_| self.has_entry(offset))?;
+        let page = Arc::new(self.cache.makes_room(worth, bytes_max + 2 * ENTRY_BYTES).then(build)??);
+        self.put(offset + NARROW_OFFSET, &Held::Narrow(Arc::clone(&page)));
+        Some(page)
     }
 
     /// Whether a page of this size would be cached, and leave as much room as the largest page needs.
@@ -375,6 +408,23 @@ mod tests {
         assert!(spare.has(80) && !spare.has(90));
         (0..100).for_each(|number| _ = ask(&other, number));
         assert!((0..100).filter(|number| other.has(*number)).count() > 80);
+    }
+
+    #[test]
+    fn narrow_pages_replace_cold_pages_but_not_those_of_their_scan() {
+        let values: arrow::array::ArrayRef = Arc::new(arrow::array::Int64Array::from_iter_values(0..900));
+        let cache = cache_of(100);
+        let (cold, hot, builds) = (cache.file(), cache.file(), Cell::new(0));
+        let build = || {
+            builds.set(builds.get() + 1);
+            NarrowPage::of(&values, None)
+        };
+        let scan =
+            || (0..60).filter(|page| ask(&hot, 10 * page) && hot.narrow(10 * page, 1800, build).is_some()).count();
+        (0..100).for_each(|number| _ = ask(&cold, number));
+        let counts: Vec<usize> = (0..30).map(|_| scan()).collect();
+        assert!(counts[0] == 0 && counts[29] >= 15 && builds.get() == counts[29], "{counts:?} {builds:?}");
+        assert!((0..60).all(|page| hot.has(10 * page)));
     }
 
     #[test]

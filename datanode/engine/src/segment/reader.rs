@@ -57,7 +57,7 @@ pub struct SegmentReader<F: DiskFile> {
     footer: Footer,
     file_bytes: u64,
     /// Pages of this file in the shard's cache.
-    cache: Option<Rc<FilePages>>,
+    pub(super) cache: Option<Rc<FilePages>>,
 }
 
 /// Facts about a row group.

@@ -17,8 +17,10 @@ use meridian_proto::types::SqlType;
 use super::decode::{Terms, bytes_array, decode_rows, decode_terms};
 use super::encoding::dictionary::entry_sizes;
 use super::encoding::selection::Selection;
-use super::encoding::{DECODED_BYTES_MAX, Encoding, Flaw, Input, bytes};
+use super::encoding::{DECODED_BYTES_MAX, Encoding, Flaw, Input, bytes, decimal};
+use super::narrow_page::{NarrowPage, PageRows};
 use super::page::{self, Parts};
+use super::page_cache::FilePages;
 use super::reader::{PagePlace, SegmentReader, What};
 use super::zone::ArchivedZone;
 use crate::disk::DiskFile;
@@ -28,6 +30,8 @@ use crate::error::{EngineError, flaw};
 const SMALL_DICTIONARY_BYTES: usize = 512;
 /// Entries up to this length need not be weighted by their rows.
 const SHORT_ENTRY_BYTES: usize = 64;
+/// Factor by which a narrow page may outgrow the stored one. Pages of runs or regular times decode fast as they are.
+const NARROW_GROWTH_MAX: usize = 16;
 
 pub struct SharedPage {
     column: Column,
@@ -37,6 +41,7 @@ pub struct SharedPage {
     path: Arc<Path>,
     /// The least and the greatest value of a page of integers or decimals without NULLs.
     pub value_range: Option<(i64, i64)>,
+    pub narrow: Option<Arc<NarrowPage>>,
     opened: OnceLock<Result<OpenPage, Flaw>>,
 }
 
@@ -56,6 +61,7 @@ impl<F: DiskFile> SegmentReader<F> {
         &self,
         row_group: usize,
         columns: &[Column],
+        pause: &impl AsyncFn(),
     ) -> Result<(Vec<SharedPage>, u64), EngineError> {
         let (group, positions) = (&self.footer().get().row_groups[row_group], self.positions(columns)?);
         let place = |(at, column): (&Option<usize>, &Column)| {
@@ -72,9 +78,15 @@ impl<F: DiskFile> SegmentReader<F> {
                 .map(|at| &group.pages[at])
                 .filter(|page| page.null_count == 0)
                 .and_then(|page| range_of(&page.zone)),
+            narrow: None,
             opened: OnceLock::new(),
         };
-        Ok((positions.iter().zip(columns).map(share).collect(), stored.bytes_read))
+        let mut pages: Vec<SharedPage> = positions.iter().zip(columns).map(share).collect();
+        for page in &mut pages {
+            page.narrow = self.cache.as_ref().and_then(|cache| page.narrow_form(cache));
+            pause().await;
+        }
+        Ok((pages, stored.bytes_read))
     }
 }
 
@@ -98,6 +110,11 @@ impl SharedPage {
             let value = self.column.missing_values(1).ok();
             return value.and_then(|value| value.to_data().get_slice_memory_size().ok()).unwrap_or(0);
         };
+        if let Some(narrow) = &self.narrow {
+            let whole = || mean_bytes(&narrow.decode(&PageRows::Range(0..self.row_count)));
+            let share = self.row_count.div_ceil(all.iter().map(Range::len).sum::<usize>().max(1));
+            return narrow.entries().map_or(0, |entries| longest_if_short(entries).unwrap_or_else(|| whole() * share));
+        }
         match page.first().copied().and_then(Encoding::from_code) {
             _ if self.column.sql_type.arrow().is_primitive() => 0,
             Some(Encoding::Constant) => page::value_bytes(page),
@@ -139,6 +156,40 @@ impl SharedPage {
             }
         };
         decoded.map_err(|flaw| self.damage(&flaw))
+    }
+
+    /// A damaged page has none, and its decoder reports the damage.
+    fn narrow_form(&self, cache: &FilePages) -> Option<Arc<NarrowPage>> {
+        use Encoding::{Binned, Ordered, Packed, Scaled, Split};
+        let (offset, page) = self.stored.as_ref()?;
+        let encoding = Encoding::from_code(*page.first()?)?;
+        let parts = || page::unframe(page, self.row_count, DECODED_BYTES_MAX).ok();
+        // The likely and the greatest size of an offset.
+        let (width, width_max) = match (encoding, self.column.sql_type.arrow()) {
+            (_, DataType::Time64(_)) => return None,
+            (Packed | Binned, _) => {
+                self.value_range.map(NarrowPage::width_bytes).map_or((4, 8), |width| (width, width))
+            }
+            (Scaled, _) => (2, 8),
+            (Ordered | Split, _) => (8, 8),
+            (Encoding::Terms, DataType::Utf8) => (1, 4),
+            _ => return None,
+        };
+        if width * self.row_count > NARROW_GROWTH_MAX * page::value_bytes(page) {
+            return None;
+        }
+        let (entries, entry_bytes) =
+            if encoding == Encoding::Terms { entry_sizes(&parts()?.values).ok()? } else { (0, 0) };
+        cache.narrow(*offset, width_max * self.row_count + self.row_count / 8 + 4 * entries + entry_bytes, || {
+            let rows = 0..self.row_count;
+            let all = Selection::new(self.row_count, std::slice::from_ref(&rows));
+            let values = match self.open(page, &all).ok()? {
+                OpenPage::Blocks(page, sql_type) => decode_rows(&page, &sql_type, &all).ok()?,
+                OpenPage::Decoded(values) => values,
+                OpenPage::Strings { .. } => return None,
+            };
+            NarrowPage::of(&values, if encoding == Scaled { decimal::power_of(&parts()?.values) } else { None })
+        })
     }
 
     fn open(&self, page: &Arc<[u8]>, all: &Selection<'_>) -> Result<OpenPage, Flaw> {
@@ -194,10 +245,14 @@ fn mean_bytes(values: &ArrayRef) -> usize {
     let Some(dictionary) = values.as_dictionary_opt::<UInt32Type>() else {
         return values.get_buffer_memory_size() / rows;
     };
-    let entries = dictionary.values().as_string::<i32>();
-    let length = |code: &u32| entries.value_length(*code as usize) as usize;
-    let longest = entries.offsets().lengths().max().filter(|longest| *longest <= SHORT_ENTRY_BYTES);
-    longest.unwrap_or_else(|| dictionary.keys().values().iter().map(length).sum::<usize>() / rows)
+    let offsets = dictionary.values().as_string::<i32>().value_offsets();
+    let length = |code: &u32| (offsets[*code as usize + 1] - offsets[*code as usize]) as usize;
+    longest_if_short(dictionary.values())
+        .unwrap_or_else(|| dictionary.keys().values().iter().map(length).sum::<usize>() / rows)
+}
+
+fn longest_if_short(entries: &ArrayRef) -> Option<usize> {
+    entries.as_string::<i32>().offsets().lengths().max().filter(|longest| *longest <= SHORT_ENTRY_BYTES)
 }
 
 fn range_of(zone: &ArchivedZone) -> Option<(i64, i64)> {

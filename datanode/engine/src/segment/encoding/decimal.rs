@@ -156,7 +156,7 @@ fn to_integer<T: Float>(value: T, power: f64) -> (i64, bool) {
 }
 
 /// Fills `integers` and returns how many values do not fit.
-fn to_integers<T: Float>(values: &[T], power: f64, integers: &mut [i64]) -> usize {
+pub fn to_integers<T: Float>(values: &[T], power: f64, integers: &mut [i64]) -> usize {
     let mut misfits = 0u64;
     for (target, value) in integers.iter_mut().zip(values) {
         let (integer, fits) = to_integer(*value, power);
@@ -197,6 +197,17 @@ pub fn encode<T: Float>(values: &[T], plan: &Plan, known: &mut Codes, out: &mut 
     integers::encode_nested(&plan.integers, &plan.plan, known, out);
 }
 
+/// The divisor of a page's integers, by its header.
+pub fn power_of(values: &[u8]) -> Option<f64> {
+    POWERS.get(usize::from(*values.first()?)).copied()
+}
+
+/// Exact for integers up to 2^51.
+#[inline(always)]
+pub fn to_float(integer: i64) -> f64 {
+    f64::from_bits((integer as u64).wrapping_add(MAGIC.to_bits())) - MAGIC
+}
+
 /// Decodes a page that is [`Scaled`](super::Encoding::Scaled).
 pub fn decode<T: Float>(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Vec<T>, Flaw> {
     let [scale, zeros @ ..] = input.array::<4>()?;
@@ -207,11 +218,10 @@ pub fn decode<T: Float>(input: &mut Input<'_>, selection: &Selection<'_>) -> Res
     }
     let exceptions = Exceptions::read(input, count, selection.rows())?;
     let raw = input.take(count * T::WIDTH_BYTES)?;
-    let shifted = |integer: i64| f64::from_bits((integer as u64).wrapping_add(MAGIC.to_bits())) - MAGIC;
     let mut values = match scale {
         // Without places there is no division, which takes longer than all the rest.
-        0 => integers::decode_nested(input, selection, |integer| T::from_f64(shifted(integer)))?,
-        _ => integers::decode_nested(input, selection, move |integer| T::from_f64(shifted(integer) / power))?,
+        0 => integers::decode_nested(input, selection, |integer| T::from_f64(to_float(integer)))?,
+        _ => integers::decode_nested(input, selection, move |integer| T::from_f64(to_float(integer) / power))?,
     };
     let mut start = 0;
     for range in selection.ranges().iter().filter(|_| count > 0) {
