@@ -1,6 +1,6 @@
-//! Computes a function of one column of texts once for each distinct text of a batch. Labels, tags and states repeat,
-//! and to find a text in a table is several times faster than to parse or to match it. Series take turns, so the
-//! next batch mostly has the same texts, and takes the same results.
+//! Computes a function of one string column once for each distinct string of a batch. Labels, tags and states repeat,
+//! and a hash lookup is several times faster than parsing or matching. Series are interleaved, so the next batch mostly
+//! has the same strings, and reuses the results.
 
 use std::cell::RefCell;
 use std::hash::BuildHasher;
@@ -14,7 +14,7 @@ use datafusion::logical_expr::ColumnarValue;
 
 use crate::string_budget::{check_bytes, column_of};
 
-/// Places of a batch at which texts are sampled. Among 256 of 4,096 distinct texts, eight repeats are to be expected.
+/// Places of a batch at which strings are sampled. Among 256 of 4,096 distinct strings, eight repeats are expected.
 const SAMPLES: usize = 256;
 
 /// Fewest rows for each distinct text with which the search pays.
@@ -22,7 +22,7 @@ const REPEATS_MIN: usize = 2;
 
 /// Calls that a thread remembers: a query has a few, such as one for each label that it reads.
 const REMEMBERED_MAX: usize = 4;
-/// Size of the texts and results of a remembered call: 4,096 sets of labels of 200 bytes, and their values.
+/// Size of the strings and results of a cached call: 4,096 sets of labels of 200 bytes, and their values.
 const REMEMBERED_BYTES_MAX: usize = 1 << 20;
 
 /// A function whose result follows from its arguments.
@@ -50,7 +50,7 @@ struct Distinct {
     followers: Vec<u32>,
 }
 
-/// The result of `run` for all rows; `None` unless exactly one argument is a column, and has texts that repeat.
+/// The result of `run` for all rows; `None` unless exactly one argument is a column, and has strings that repeat.
 pub(crate) fn by_distinct_texts(arguments: &[ColumnarValue], run: Run) -> Result<Option<ArrayRef>> {
     let mut columns = arguments.iter().filter(|argument| matches!(argument, ColumnarValue::Array(_)));
     let (Some(ColumnarValue::Array(column)), None) = (columns.next(), columns.next()) else { return Ok(None) };
@@ -97,7 +97,7 @@ impl Call {
 }
 
 impl Distinct {
-    /// The distinct texts in the order of their first rows, and each row's place among them; `None` if they are many.
+    /// The distinct strings in the order of their first rows, and each row's index among them; `None` if they are many.
     fn of(texts: &StringArray) -> Option<(Self, UInt32Array)> {
         let (mut known, mut distinct) = (HashMap::<u64, u32>::with_capacity(SAMPLES), Vec::new());
         let (mut places, mut followers, mut place) = (Vec::with_capacity(texts.len()), Vec::<u32>::new(), 0);
@@ -121,7 +121,7 @@ impl Distinct {
         Some((Self { texts: distinct.into(), places: known, followers }, places.into()))
     }
 
-    /// Each row's place among these texts; `None` if a row has another text.
+    /// Each row's index among these strings; `None` if a row has another string.
     fn places_of(&mut self, texts: &StringArray) -> Option<UInt32Array> {
         let text_at = |place: u32| self.texts.is_valid(place as usize).then(|| self.texts.value(place as usize));
         let (mut places, mut place) = (Vec::with_capacity(texts.len()), 0);
@@ -179,7 +179,7 @@ mod tests {
         static COMPUTED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
     }
 
-    /// The number of rows that the function sees, if it runs on distinct texts.
+    /// The number of rows that the function sees, if it runs on distinct strings.
     fn computed_with(constant: i32, text_of: impl Fn(usize) -> Option<String>) -> Option<usize> {
         let texts: ArrayRef = Arc::new((0..8192).map(text_of).collect::<StringArray>());
         let arguments = [ColumnarValue::Scalar(constant.into()), ColumnarValue::Array(Arc::clone(&texts))];
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_of_known_texts_is_not_computed_again() {
+    fn known_strings_reuse_cached_results() {
         let turns = |first: usize, period: usize| move |row: usize| Some(((first + row) % period).to_string());
         assert_eq!(computed_with(1, turns(0, 2000)), Some(2000));
         assert_eq!(computed_with(1, turns(192, 2000)), Some(0));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_repeat_are_computed_once() {
+    fn repeated_strings_are_computed_once() {
         for period in [1, 7, 64, 200, 256, 1000, 2000, 4000] {
             assert_eq!(computed_rows(|row| Some((row % period).to_string())), Some(period));
         }

@@ -34,7 +34,7 @@ pub fn refusal(sqlstate: &'static str, message: impl Into<String>) -> DataFusion
     DataFusionError::External(Box::new(failure(sqlstate, message)))
 }
 
-/// Refuses the types of a call's arguments. DataFusion replaces errors of coercion by a text of its own, so this one
+/// Rejects the types of a call's arguments. DataFusion replaces errors of coercion by a text of its own, so this one
 /// cannot carry an SQLSTATE.
 pub(crate) fn no_such_function(name: &str, types: &[DataType]) -> DataFusionError {
     let types: Vec<_> = types.iter().map(ToString::to_string).collect();
@@ -313,13 +313,13 @@ mod tests {
     }
 
     #[test]
-    fn our_errors_keep_their_state_whatever_they_say() {
+    fn our_errors_keep_their_sqlstate() {
         check(refusal("22008", "overflow: out of range"), "22008", "overflow: out of range");
         assert_eq!(of_words("a message that no library has"), None);
     }
 
     #[test]
-    fn arrows_errors_get_postgresqls_words() {
+    fn arrow_errors_get_postgresql_messages() {
         check(arrow(ArrowError::DivideByZero), "22012", "division by zero");
         let overflow = |text: &str| arrow(ArrowError::ArithmeticOverflow(format!("Overflow happened on: {text}")));
         check(overflow("2147483647 + 1"), "22003", "integer out of range");
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_refused_in_postgresqls_words() {
+    fn regex_errors_get_postgresql_messages() {
         let check = |pattern: &str, sqlstate: &str, message: &str| {
             let refusal = regex::Regex::new(pattern).unwrap_err();
             super::tests::check(arrow(ArrowError::ComputeError(refusal.to_string())), sqlstate, message);

@@ -1,6 +1,6 @@
 //! Defines functions as tables of their forms. A form lists the types of the arguments, the type of the result, and the
-//! implementation. Overloads are chosen as in PostgreSQL: the first form that fits is taken. Texts, which may be
-//! literals without a type, are accepted as times only if no form fits them as texts.
+//! implementation. Overloads are chosen as in PostgreSQL: the first form that fits is taken. Strings, which may be
+//! literals without a type, are accepted as times only if no form fits them as strings.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub(crate) enum Kind {
     Uuid,
     /// text[]
     Texts,
-    /// jsonb, kept as text in normal form. The binder converts arguments to it.
+    /// jsonb, stored as text in normal form. The binder converts arguments to it.
     Jsonb,
     /// jsonb[]
     Jsonbs,
@@ -299,7 +299,7 @@ impl ScalarUDFImpl for Function {
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         match self.form(types).and_then(|(form, _)| form.gives.arrow()) {
             Some(data_type) => Ok(data_type),
-            None => internal_err!("{} of other types than it takes", self.name),
+            None => internal_err!("{} got unexpected argument types", self.name),
         }
     }
 
@@ -331,7 +331,7 @@ impl ScalarUDFImpl for Function {
     }
 }
 
-/// The texts of a column.
+/// The strings of a column.
 pub(crate) fn texts_of(column: &ArrayRef) -> &StringArray {
     column.as_string::<i32>()
 }

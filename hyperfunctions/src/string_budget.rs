@@ -1,5 +1,5 @@
-//! Texts that functions build from smaller ones. The bytes of all such texts in the process are limited. Otherwise a
-//! short expression like `repeat('x', 1000000000)` could take down the node with all statements on it.
+//! Strings that functions build from smaller ones. The bytes of all such strings in the process are limited. Otherwise
+//! a short expression like `repeat('x', 1000000000)` could take down the node with all statements on it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,7 +24,7 @@ const SMALL_BYTES: usize = 1 << 10;
 static BYTES_MAX: AtomicUsize = AtomicUsize::new(DEFAULT_BYTES_MAX);
 static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// Sets the limit for the bytes of all such texts in the process.
+/// Sets the limit for the bytes of all such strings in the process.
 pub fn set_bytes_max(bytes: usize) {
     BYTES_MAX.store(bytes, Ordering::Relaxed);
 }
@@ -50,7 +50,7 @@ pub(crate) fn check_bytes(bytes: usize, rows: usize) -> Result<()> {
 
 fn exhausted(most: usize) -> DataFusionError {
     DataFusionError::ResourcesExhausted(format!(
-        "Texts and arrays that functions make may take {} MiB at a time.",
+        "Strings and arrays built by functions may take {} MiB at a time.",
         most >> 20
     ))
 }
@@ -79,7 +79,7 @@ impl Drop for Share {
     }
 }
 
-/// Builds an array of texts, value by value.
+/// Builds an array of strings, value by value.
 #[derive(Debug)]
 pub(crate) struct Texts {
     bytes: Vec<u8>,
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_made_value_after_value() {
+    fn strings_are_built_value_by_value() {
         let mut texts = Texts::with_rows(3);
         texts.push("a").unwrap();
         texts.push("b").unwrap();
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_is_refused_before_it_is_made() {
+    fn oversized_strings_are_rejected_before_allocation() {
         let mut texts = Texts::with_rows(1);
         assert!(matches!(texts.reserve(2 << 30), Err(DataFusionError::External(_))));
         assert!(matches!(texts.reserve(900 << 20), Err(DataFusionError::ResourcesExhausted(_))));

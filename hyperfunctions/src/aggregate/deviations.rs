@@ -381,7 +381,7 @@ mod tests {
     const SAMPLE: Kind = Kind { is_sample: true, is_deviation: false };
 
     #[test]
-    fn large_values_keep_their_small_distances() {
+    fn small_variance_of_large_values_is_precise() {
         let values = [100_000_003.0, 100_000_004.0, 100_000_006.0, 100_000_007.0];
         assert_eq!(POPULATION.of(moments(&values)), Some(2.5));
         let mut merged = moments(&values[..1]);
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_finite_has_no_distance() {
+    fn non_finite_values_have_no_deviation() {
         for value in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
             assert!(POPULATION.of(moments(&[value])).unwrap().is_nan());
             assert!(POPULATION.of(moments(&[1.0, value])).unwrap().is_nan());

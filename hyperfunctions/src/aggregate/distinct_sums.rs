@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_numbers_count_once_whatever_their_zeros_are() {
+    fn distinct_ignores_trailing_zeros() {
         let one = Decimal128Array::from(vec![100, 250]).with_precision_and_scale(5, 2).unwrap();
         let (mut part, mut whole) = (DistinctSum::new(false), DistinctSum::new(false));
         part.update_batch(&[Arc::new(one)]).unwrap();

@@ -130,7 +130,7 @@ impl AggregateUDFImpl for Moving {
     }
 }
 
-/// Keeps the rows of the frame, and aggregates them anew for each result.
+/// Keeps the rows of the frame, and reaggregates them for each result.
 struct Recomputed {
     fresh: Box<dyn Fn() -> Result<Box<dyn Accumulator>> + Send + Sync>,
     frame: Vec<ArrayRef>,

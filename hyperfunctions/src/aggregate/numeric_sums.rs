@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn special_values_leave_a_sum_as_they_came() {
+    fn special_values_can_be_retracted() {
         let mut sum = NumericSum::new(false);
         assert!(sum.evaluate().unwrap().is_null());
         sum.update_batch(&column(&[Numeric::of_decimal(15, 1), Numeric::Infinity])).unwrap();
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn digits_leave_a_frame_with_their_values() {
+    fn retracting_a_value_restores_the_scale() {
         let mut sum = SlidingSum::new(false);
         sum.update_batch(&column(&[Numeric::of_decimal(1234, 3), Numeric::of_decimal(15, 1)])).unwrap();
         sum.retract_batch(&column(&[Numeric::of_decimal(1234, 3)])).unwrap();
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn averages_are_put_together_from_their_parts() {
+    fn partial_averages_are_merged() {
         let (mut part, mut whole) = (NumericSum::new(true), NumericSum::new(true));
         part.update_batch(&column(&[Numeric::of_integer(1), Numeric::of_integer(1)])).unwrap();
         let states: Vec<ArrayRef> = part.state().unwrap().iter().map(|state| state.to_array().unwrap()).collect();

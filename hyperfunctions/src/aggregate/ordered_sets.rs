@@ -35,7 +35,7 @@ enum Kind {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct OrderedSet {
     kind: Kind,
-    /// Whether the values are of jsonb, which Arrow holds as texts.
+    /// Whether the values are of jsonb, which Arrow holds as text.
     is_json: bool,
     signature: Signature,
 }
@@ -49,7 +49,7 @@ pub(crate) fn functions() -> Vec<Arc<AggregateUDF>> {
     plain.into_iter().chain([(Kind::Discrete, true), (Kind::Mode, true)]).map(function).collect()
 }
 
-/// The type in which values are kept.
+/// The type in which values are stored.
 fn value_type(kind: Kind, given: &DataType) -> Option<DataType> {
     match given {
         DataType::Interval(_) => Some(DataType::Interval(IntervalUnit::MonthDayNano)),
@@ -100,7 +100,7 @@ impl AggregateUDFImpl for OrderedSet {
         match types {
             [value, DataType::List(_)] => Ok(DataType::new_list(value.clone(), true)),
             [value, ..] => Ok(value.clone()),
-            [] => internal_err!("{} of nothing", self.name()),
+            [] => internal_err!("{} has no input", self.name()),
         }
     }
 
@@ -119,14 +119,14 @@ impl AggregateUDFImpl for OrderedSet {
 
     fn state_fields(&self, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
         let field = |name, data_type| Arc::new(Field::new(format_state_name(args.name, name), data_type, true));
-        let Some(value) = args.input_fields.first() else { return internal_err!("{} of nothing", self.name()) };
+        let Some(value) = args.input_fields.first() else { return internal_err!("{} has no input", self.name()) };
         let mut fields = vec![field("values", DataType::new_list(value.data_type().clone(), true))];
         fields.extend(args.input_fields.get(1).map(|fraction| field("fraction", fraction.data_type().clone())));
         Ok(fields)
     }
 
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        let Some(value) = args.expr_fields.first() else { return internal_err!("{} of nothing", self.name()) };
+        let Some(value) = args.expr_fields.first() else { return internal_err!("{} has no input", self.name()) };
         if args.is_distinct {
             return not_impl_err!("DISTINCT in {}", self.name());
         }
@@ -193,7 +193,7 @@ impl Gathered {
         Ok(if values.is_empty() { new_empty_array(&self.value_type) } else { concat(&values)? })
     }
 
-    /// Floats, of which those next to a fraction of the way are in their sorted places. That takes linear time.
+    /// Floats, partially sorted: only the values around the quantile `fraction` are in place. Takes linear time.
     fn near(&self, fraction: f64) -> ArrayRef {
         let parts: Vec<&[f64]> = self.values.iter().map(|of| &of.as_primitive::<Float64Type>().values()[..]).collect();
         let mut values = parts.concat();
@@ -294,7 +294,7 @@ impl Accumulator for Gathered {
     }
 }
 
-/// The values at the given fractions of the way from the first to the last value.
+/// The values at the given quantiles.
 fn percentiles(kind: Kind, sorted: &ArrayRef, fractions: &[Option<f64>]) -> Result<ArrayRef> {
     for fraction in fractions.iter().flatten() {
         if !(0.0..=1.0).contains(fraction) {

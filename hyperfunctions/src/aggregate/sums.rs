@@ -96,7 +96,7 @@ fn coerce_one(name: &str, types: &[DataType], coerce: fn(&DataType) -> Option<Da
 /// How an aggregate is calculated.
 enum Way {
     Intervals,
-    /// Distinct values, kept as numerics without limits.
+    /// Distinct values, stored as numerics without limits.
     Distinct,
     /// Numerics without limits.
     Unlimited,

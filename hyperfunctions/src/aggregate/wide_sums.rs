@@ -18,7 +18,7 @@ const NARROW_DIGITS_MAX: u8 = 28;
 /// Rows of a batch for each group from which they are first added in 128 bits. With fewer, that saves no work.
 const ROWS_PER_GROUP_MIN: usize = 8;
 
-/// The type in which a sum is kept; `None` if 128 bits always suffice.
+/// The type in which a sum is stored; `None` if 128 bits always suffice.
 pub(crate) fn wide_type(summed: &DataType) -> Option<DataType> {
     match summed {
         DataType::Decimal128(precision, scale) if *precision > NARROW_DIGITS_MAX => {
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_pass_what_fits_and_come_back() {
+    fn sums_survive_intermediate_overflow() {
         let narrow = DataType::Decimal128(38, 0);
         let wide = wide_type(&narrow).unwrap();
         assert_eq!(wide_type(&DataType::Decimal128(28, 0)), None);

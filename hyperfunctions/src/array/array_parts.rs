@@ -141,7 +141,7 @@ impl ScalarUDFImpl for PartFunction {
             (Kind::Positions | Kind::Subscripts, _) => list_of(DataType::Int32),
             (Kind::Places, _) => list_of(DataType::Int64),
             (_, [list, ..]) => list.clone(),
-            _ => return internal_err!("{} of nothing", self.name()),
+            _ => return internal_err!("{} has no input", self.name()),
         })
     }
 
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_nothing_outside_of_an_array() {
+    fn out_of_range_subscripts_select_nothing() {
         let at = |place: i64| {
             let found = run(Kind::Subscript, &[lists(), longs(place)]).unwrap();
             found.as_primitive::<Int32Type>().iter().next().flatten()

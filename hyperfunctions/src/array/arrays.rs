@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_are_told_of_what_is_there() {
+    fn only_existing_dimensions_have_lengths() {
         let values = vec![Some(vec![Some(1), None]), Some(vec![]), None];
         let arrays: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Int64Type, _, _>(values));
         assert_eq!(shapes(&arrays).collect::<Vec<_>>(), [Some(vec![2]), Some(vec![]), None]);

@@ -1,5 +1,5 @@
 //! Arrays with given elements at given places: `array_fill`, and the assignments `SET a[2] = ...` and
-//! `SET a[2:3] = ...`. Each result has one dimension and begins at 1; any other is refused.
+//! `SET a[2:3] = ...`. Each result has one dimension and begins at 1; any other is rejected.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `to_char`, `to_date`, `to_timestamp` and `to_number`: convert values to texts and back by a template
+//! `to_char`, `to_date`, `to_timestamp` and `to_number`: convert values to strings and back by a template
 //! (<https://www.postgresql.org/docs/15/functions-formatting.html>). Names of months and days are English, as with
 //! PostgreSQL's `lc_time = 'C'`.
 //!

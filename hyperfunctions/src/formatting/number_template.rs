@@ -1,4 +1,4 @@
-//! Templates of numbers. A template is checked as a whole, since PostgreSQL refuses patterns that contradict each
+//! Templates of numbers. A template is checked as a whole, since PostgreSQL rejects patterns that contradict each
 //! other.
 
 use datafusion::common::{DataFusionError, Result};
@@ -42,7 +42,7 @@ pub(super) enum Anchor {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NumberTemplate {
     pub patterns: Vec<Pattern>,
-    /// Digits before and behind the point.
+    /// Digits before and after the point.
     pub before: usize,
     pub behind: usize,
     /// Number of digits after `V`. The number is multiplied by that power of ten.
@@ -96,8 +96,8 @@ impl NumberTemplate {
         Ok(template)
     }
 
-    /// The side on which the sign of `S` is written. This is also behind the number if no digit before the point
-    /// follows `S`.
+    /// The side on which the sign of `S` is written. This is also after the number if no digit before the point follows
+    /// `S`.
     pub(super) fn anchor(&self) -> Option<Anchor> {
         match self.sign {
             Some(Anchor::Before) if self.before + self.shift == self.digits_before_sign => Some(Anchor::Behind),
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_that_contradict_each_other_are_refused() {
+    fn conflicting_patterns_are_rejected() {
         for template in ["9.9.9", "9V9.9", "S9MI", "S9S", "9PR9", "MI9PR", "9EEEE9", "FM9EEEE", "9.9V"] {
             assert!(NumberTemplate::parse(template).is_err(), "{template}");
         }

@@ -35,7 +35,7 @@ pub(super) fn write_numeric(value: &Numeric, template: &NumberTemplate) -> Resul
     write_float(special, usize::MAX, template)
 }
 
-/// Decimal digits, `scale` of them behind the point.
+/// Decimal digits, `scale` of them after the point.
 struct Decimal {
     is_negative: bool,
     digits: String,
@@ -196,7 +196,7 @@ fn roman(number: i64) -> String {
     text
 }
 
-/// Formats a number as a Roman numeral. Of the other patterns only text is written.
+/// Formats a number as a Roman numeral. Other patterns write only literal text.
 fn write_roman(number: i64, template: &NumberTemplate) -> String {
     let numeral = roman(number);
     let mut text = String::new();
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_becomes_hashes() {
+    fn overflow_is_written_as_hashes() {
         check("1234", "999", " ###");
         check("1234", "99.9", " ##.#");
         check("4000", "RN", "###############");

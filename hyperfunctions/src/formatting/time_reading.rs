@@ -591,7 +591,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_read_by_their_template() {
+    fn times_are_parsed_by_their_template() {
         check("2024-02-29 13:05:09.25", "YYYY-MM-DD HH24:MI:SS.MS", "2024-02-29 13:05:09.250");
         check("05 Dec 2000", "DD Mon YYYY", "2000-12-05 00:00:00");
         check("20240229", "YYYYMMDD", "2024-02-29 00:00:00");
@@ -604,7 +604,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_do_not_fit_are_refused() {
+    fn mismatched_input_is_rejected() {
         let check = |text: &str, template: &str, expected: &str| {
             let read = read(text, &parse(template)).and_then(|moment| moment.timestamp(Zone::UTC));
             let failure = crate::failures::failure_of(&read.unwrap_err()).unwrap();

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_merged_and_all_else_is_chained() {
+    fn objects_merge_and_other_values_concatenate() {
         let check = |left: &str, right: &str, expected: &str| {
             assert_eq!(shown(&concat(parse(left).unwrap(), parse(right).unwrap())), expected, "{left} || {right}");
         };

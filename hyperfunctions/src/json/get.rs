@@ -293,7 +293,7 @@ mod tests {
     const TEXT: &str = r#"{"a": [1, {"b": "x, \"}"}, null, 1.50], "é": {"": true}}"#;
 
     #[test]
-    fn members_and_elements_are_found_as_they_stand() {
+    fn members_and_elements_are_returned_verbatim() {
         let a = member(TEXT, "a").unwrap();
         assert_eq!(a, r#"[1, {"b": "x, \"}"}, null, 1.50]"#);
         assert_eq!(element(a, 0), Some("1"));
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_strings_without_quotes() {
+    fn text_extraction_unquotes_strings() {
         let b = member(element(member(TEXT, "a").unwrap(), 1).unwrap(), "b").unwrap();
         assert_eq!(text_of(b).as_deref(), Some("x, \"}"));
         assert_eq!(text_of("null"), None);

@@ -1,6 +1,6 @@
 //! jsonb and json: order, operators and functions (<https://www.postgresql.org/docs/15/functions-json.html>).
 //!
-//! A jsonb is kept as text in normal form: keys are unique and ordered by length, then by bytes, and every string has
+//! A jsonb is stored as text in normal form: keys are unique and ordered by length, then by bytes, and every string has
 //! exactly one spelling. The planner converts arguments to this form, including those of `jsonb_build_array` and
 //! similar functions.
 //!

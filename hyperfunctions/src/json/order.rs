@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_equal_whatever_zeros_they_have() {
+    fn equality_ignores_trailing_zeros() {
         for pair in [["1", "1.00"], ["0", "0.0"], ["[10.10]", "[10.1]"], ["-0.50", "-0.5"], ["100", "100.0"]] {
             let keys = keys(&pair);
             assert_eq!(keys[0], keys[1], "{pair:?}");

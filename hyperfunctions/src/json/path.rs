@@ -46,7 +46,7 @@ fn set(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-/// The last argument says what a NULL as the new value means.
+/// The last argument decides how a NULL new value is treated.
 fn set_lax(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (values, flags, treatments) = (texts_of(&columns[2]), columns[3].as_boolean(), texts_of(&columns[4]));
     let strict = [0, 1, 3].map(|at| Arc::clone(&columns[at]));

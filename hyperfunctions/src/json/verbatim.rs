@@ -104,7 +104,7 @@ fn unquoted(string: &str) -> Result<Cow<'_, str>> {
     String::from_utf16(&units).map(Cow::Owned).map_err(invalid)
 }
 
-/// The elements of an array or the members of an object; `None` for a value without this first mark.
+/// The elements of an array or the members of an object; `None` for a value not starting with `open`.
 fn parts(text: &str, open: char) -> Option<impl Iterator<Item = &str>> {
     let inside = text.strip_prefix(open)?.strip_suffix([']', '}'])?;
     Some(pieces(inside.trim_ascii()).map(str::trim_ascii))

@@ -38,7 +38,7 @@ impl Approximation {
         if value.is_negative { power.reciprocal(precision) } else { power }
     }
 
-    /// The nearest decimal with `scale` digits behind the point.
+    /// The nearest decimal with `scale` digits after the point.
     pub(crate) fn rounded(&self, is_negative: bool, scale: u32) -> Decimal {
         let shift = self.exponent + i64::from(scale);
         let places = shift.unsigned_abs() as u32;
@@ -73,7 +73,7 @@ impl Approximation {
     }
 }
 
-/// The natural logarithm of |`value`|, with at least `scale` correct digits behind the point. The value must not be 0.
+/// The natural logarithm of |`value`|, with at least `scale` correct digits after the point. The value must not be 0.
 pub(crate) fn logarithm(value: &Decimal, scale: u32) -> Decimal {
     let scale = scale + GUARD_DIGITS;
     let unit = Natural::power_of_ten(value.scale);

@@ -218,7 +218,7 @@ fn floats(operation: Operation, left: &ColumnarValue, right: &ColumnarValue, row
     }
 }
 
-/// Refuses an infinite result of finite numbers, and a zero that results from other numbers by underflow.
+/// Rejects an infinite result of finite numbers, and a zero that results from other numbers by underflow.
 fn checked_floats<T: ArrowPrimitiveType>(
     operation: Operation,
     result: ArrayRef,
@@ -262,7 +262,7 @@ fn doubles_of_unlimited(values: &LargeBinaryArray) -> Result<ArrayRef> {
                 format!("\"{text}\" is out of range for type double precision"),
             )),
             Ok(double) => Ok(double),
-            Err(_) => internal_err!("bytes that are no numeric"),
+            Err(_) => internal_err!("malformed numeric value"),
         }
     };
     Ok(Arc::new(values.iter().map(|value| value.map(double).transpose()).collect::<Result<Float64Array>>()?))

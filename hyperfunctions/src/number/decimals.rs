@@ -55,7 +55,7 @@ pub fn result_type(op: Operator, left: &DataType, right: &DataType) -> Option<Da
     (precision <= DECIMAL256_MAX_PRECISION && !is_older).then_some(DataType::Decimal256(precision, scale))
 }
 
-/// The digits before and behind the point.
+/// The digits before and after the point.
 fn digits_of(data_type: &DataType) -> Option<(u32, u32)> {
     let (DataType::Decimal128(precision, scale) | DataType::Decimal256(precision, scale)) = data_type else {
         return None;

@@ -170,7 +170,7 @@ fn power(base: f64, exponent: f64) -> Outcome {
     if base.is_finite() && exponent.is_finite() && base != 0.0 { ranged(result) } else { Ok(result) }
 }
 
-/// Refuses an infinite or zero result. The arguments are finite and not 0, so that result is an overflow or underflow.
+/// Rejects an infinite or zero result. The arguments are finite and not 0, so that result is an overflow or underflow.
 fn ranged(result: f64) -> Outcome {
     if result.is_infinite() {
         return Err(OVERFLOW);
@@ -226,7 +226,7 @@ fn exact_degrees(radians: f64) -> f64 {
     if degrees.abs() > 0.5 && (degrees - degrees.round()).abs() < 1e-13 { degrees.round() } else { degrees }
 }
 
-/// An angle after a conversion of units. Refuses an overflow or underflow.
+/// An angle after a conversion of units. Rejects an overflow or underflow.
 fn scaled(angle: f64, result: f64) -> Outcome {
     if angle == 0.0 || angle.is_infinite() { Ok(result) } else { ranged(result) }
 }
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_without_a_root_or_logarithm_are_refused() {
+    fn numbers_without_a_root_or_logarithm_are_rejected() {
         assert_eq!(square_root(4.0), Ok(2.0));
         assert!(square_root(-1.0).is_err() && square_root(f64::NAN).unwrap().is_nan());
         assert_eq!(defined_logarithm(0.0), Err(("2201E", "cannot take logarithm of zero")));
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn degrees_have_exact_corners() {
+    fn special_angles_are_exact() {
         assert_eq!([30.0, 90.0, 180.0, 210.0, 390.0, -30.0].map(sine_of_degrees), [0.5, 1.0, 0.0, -0.5, 0.5, -0.5]);
         assert_eq!([45.0, 135.0, 0.0].map(tangent_of_degrees), [1.0, -1.0, 0.0]);
         assert_eq!((exact_degrees(0.5_f64.asin()), exact_degrees(1.0_f64.atan())), (30.0, 45.0));

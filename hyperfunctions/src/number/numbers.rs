@@ -116,7 +116,7 @@ fn scale_of(column: &ArrayRef) -> Result<u32> {
     match column.data_type() {
         // A negative scale means a whole number.
         DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => Ok(u32::try_from(*scale).unwrap_or(0)),
-        other => internal_err!("a numeric that is {other}"),
+        other => internal_err!("expected a numeric, got {other}"),
     }
 }
 

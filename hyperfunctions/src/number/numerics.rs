@@ -108,7 +108,7 @@ impl<'a> Numbers<'a> {
             DataType::Decimal256(_, scale) => Self::WideDecimals(column, *scale),
             &UNLIMITED => Self::Unlimited(column.as_binary::<i64>()),
             integer if integer.is_integer() => Self::Integers(Arc::clone(column)),
-            other => return internal_err!("a numeric that is {other}"),
+            other => return internal_err!("expected a numeric, got {other}"),
         })
     }
 
@@ -153,7 +153,7 @@ impl<'a> Numbers<'a> {
             }
             Self::Unlimited(column) => match decode(column.value(row)) {
                 Some(value) => value,
-                None => return internal_err!("bytes that are no numeric"),
+                None => return internal_err!("malformed numeric value"),
             },
         })
     }
@@ -255,7 +255,7 @@ pub(crate) fn keys(column: &ArrayRef) -> Result<ArrayRef> {
 }
 
 fn keys_of_lists(column: &ArrayRef) -> Result<ArrayRef> {
-    let Some(lists) = column.as_list_opt::<i32>() else { return internal_err!("keys of no array") };
+    let Some(lists) = column.as_list_opt::<i32>() else { return internal_err!("numeric keys need an array") };
     let item = Arc::new(Field::new("item", DataType::Binary, true));
     let keys = keys(lists.values())?;
     Ok(Arc::new(ListArray::try_new(item, lists.offsets().clone(), keys, lists.nulls().cloned())?))
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_all_kinds_meet() {
+    fn numeric_representations_can_be_mixed() {
         let integers: ArrayRef = Arc::new(Int32Array::from(vec![Some(1), None, Some(-7)]));
         let decimals = Decimal128Array::from(vec![30, 5, 20]).with_precision_and_scale(5, 1).unwrap();
         let columns = [integers, Arc::new(decimals) as ArrayRef];

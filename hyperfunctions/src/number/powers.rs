@@ -14,9 +14,9 @@ use crate::number::numerics::{Numbers, collect, refused};
 
 /// Fewest significant digits of a result.
 const DIGITS_MIN: i64 = 16;
-/// Most digits behind the point of a result.
+/// Most digits after the point of a result.
 const SCALE_MAX: u32 = 1000;
-/// The least argument of the exponential that PostgreSQL refuses.
+/// The least argument of the exponential that PostgreSQL rejects.
 const EXPONENT_MAX: f64 = 6000.0;
 
 /// Applies a function to each row of `N` columns of exact numbers.

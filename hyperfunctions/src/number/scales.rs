@@ -1,4 +1,4 @@
-//! The digits behind the point of numerics: `scale`, `min_scale` and `trim_scale`. NaN and infinities have no scale.
+//! The digits after the point of numerics: `scale`, `min_scale` and `trim_scale`. NaN and infinities have no scale.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_zeros_behind_the_point_are_trimmed() {
+    fn only_fractional_zeros_are_trimmed() {
         let shown = [84_100, 1_000_000, 0].map(|digits| trimmed(Numeric::of_decimal(digits, 4)).unwrap().to_string());
         assert_eq!(shown, ["8.41", "100", "0"]);
     }

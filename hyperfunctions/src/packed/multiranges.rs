@@ -1,5 +1,5 @@
-//! Multiranges. A range may stand for either argument. What only concerns the outer bounds is done by the kernels of
-//! ranges, on `multirange_hull`.
+//! Multiranges. A range may stand for either argument. Functions of the outer bounds alone use the range kernels, on
+//! `multirange_hull`.
 
 use std::sync::Arc;
 

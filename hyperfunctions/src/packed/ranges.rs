@@ -149,7 +149,7 @@ fn touch(one: &Bounds, other: &Bounds) -> bool {
     follows(&one.1, &other.0) || follows(&other.1, &one.0)
 }
 
-/// Of equal bounds, which may differ in their zeros, PostgreSQL takes that of the second range.
+/// Equal bounds may differ in trailing zeros. PostgreSQL takes the second range's bound.
 fn spanning(one: Option<Bounds>, other: Option<Bounds>) -> Range {
     match (one, other) {
         (Some(one), Some(other)) => Range::between(other.0.min(one.0), one.1.max(other.1)),

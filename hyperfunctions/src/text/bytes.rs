@@ -1,5 +1,5 @@
 //! `encode` and `decode`: bytes as hex, base64 or escaped text, as in PostgreSQL's encode.c. Also `octet_length` of
-//! texts and bytes.
+//! strings and bytes.
 
 use std::sync::Arc;
 
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_encoding_goes_both_ways() {
+    fn every_encoding_round_trips() {
         let bytes: Vec<u8> = (0..=255).collect();
         for name in ["hex", "base64", "escape"] {
             for length in [0, 1, 2, 3, 57, 58, 256] {
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_postgresqls() {
+    fn encoded_strings_match_postgresql() {
         assert_eq!(encode(b"\x00\xff", "hex").unwrap(), "00ff");
         assert_eq!(encode(b"\x00\xff", "base64").unwrap(), "AP8=");
         assert_eq!(encode(b"\x00\xffa\\", "escape").unwrap(), "\\000\\377a\\\\");

@@ -108,13 +108,13 @@ impl<'a> Captures<'a> {
         self.span(group).map(|span| &self.text[span])
     }
 
-    /// The texts of the groups; the whole match if the pattern has none.
+    /// The captured substrings; the whole match if the pattern has no groups.
     pub(crate) fn groups(&self) -> impl Iterator<Item = Option<&'a str>> {
         (usize::from(self.spans.len() > 1)..self.spans.len()).map(|group| self.text(group))
     }
 }
 
-/// A pattern in the syntax of the `regex` crate that matches the same texts; `None` if there is no such pattern.
+/// A pattern in the syntax of the `regex` crate that matches the same strings; `None` if there is no such pattern.
 #[must_use]
 pub fn crate_pattern(pattern: &str, ignores_case: bool) -> Option<String> {
     let tree = parse::parse(pattern, Options { ignores_case, ..Options::default() }).ok()?;
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_crate_gives_the_groups_of_the_search_where_that_is_proved() {
+    fn regex_crate_and_search_agree_on_proven_patterns() {
         let (mut random, mut compared) = (Random(1), 0);
         for round in 0..1000 {
             let flags = random.pick(&["", "", "", "", "(?i)", "(?n)"]);

@@ -1,4 +1,4 @@
-//! Functions of texts, bytes and patterns.
+//! Functions of strings, bytes and patterns.
 //!
 //! Modules in order; each uses only those above it.
 

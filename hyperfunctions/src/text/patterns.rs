@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_cut_at_matches() {
+    fn strings_are_split_at_matches() {
         let check = |text, pattern, expected: &[&str]| {
             assert_eq!(split(&compile(pattern, "").unwrap().regex, text).unwrap(), expected, "{text} at {pattern}");
         };
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_that_cannot_be_are_refused() {
+    fn invalid_patterns_are_rejected() {
         assert!(compile("(", "").is_err() && compile("a", "z").is_err() && compile("(a)\\2", "").is_err());
         assert!(start_of("abc", 0).is_err());
         assert_eq!(start_of("é1", 2).unwrap(), 2);

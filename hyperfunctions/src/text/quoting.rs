@@ -1,4 +1,4 @@
-//! `quote_ident`, `quote_literal` and `quote_nullable`: texts in the form in which SQL can read them.
+//! `quote_ident`, `quote_literal` and `quote_nullable`: strings in the form in which SQL can read them.
 
 use std::sync::Arc;
 

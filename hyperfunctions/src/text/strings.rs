@@ -1,4 +1,4 @@
-//! Functions that build texts, as in PostgreSQL: `repeat`, `lpad`, `rpad`, `replace`, `concat`, `concat_ws`,
+//! Functions that build strings, as in PostgreSQL: `repeat`, `lpad`, `rpad`, `replace`, `concat`, `concat_ws`,
 //! `array_to_string`, `split_part`, `string_to_array`, `to_hex` and `md5`. The size of a result is checked before it is
 //! built.
 
@@ -27,7 +27,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         Form::new(&[Text, BigInt, Text], Text, |columns| padded(columns, Side::Right)),
     ];
     static REPLACE: &[Form] = &[Form::new(&[Text, Text, Text], Text, replaced)];
-    // The planner has converted the values to texts.
+    // The planner has converted the values to strings.
     static CONCAT: &[Form] = &[Form::repeated(&[Any], Text, concatenated)];
     static CONCAT_WITH: &[Form] = &[Form::repeated(&[Text, Any], Text, joined_values)];
     static TWO: &[Form] = &[Form::new(&[Text, Text], Text, chained)];
@@ -119,7 +119,7 @@ fn replaced(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-/// `||`: concatenates two texts.
+/// `||`: concatenates two strings.
 fn chained(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (left, right) = (texts_of(&columns[0]), texts_of(&columns[1]));
     made(columns, |out, row| out.push(left.value(row)).and_then(|()| out.push(right.value(row))))
@@ -157,15 +157,15 @@ fn join<'a>(out: &mut Texts, values: impl Iterator<Item = &'a str>, delimiter: &
     Ok(())
 }
 
-/// `array_to_string`: the elements with a delimiter between them. The planner has converted the array to one of texts.
-/// A NULL is left out, or replaced by the third argument.
+/// `array_to_string`: the elements with a delimiter between them. The planner has converted the array to `text[]`. A
+/// NULL is left out, or replaced by the third argument.
 fn joined(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (lists, delimiters) = (columns[0].as_list::<i32>(), texts_of(&columns[1]));
     let nulls = columns.get(2).map(texts_of);
     made(&columns[..2], |out, row| {
         let null = nulls.filter(|nulls| nulls.is_valid(row)).map(|nulls| nulls.value(row));
         let elements = lists.value(row);
-        let Some(texts) = elements.as_string_opt::<i32>() else { return internal_err!("array_to_string of no texts") };
+        let Some(texts) = elements.as_string_opt::<i32>() else { return internal_err!("array_to_string needs text") };
         join(out, texts.iter().filter_map(|text| text.or(null)), delimiters.value(row))
     })
 }
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_filled_up_or_cut() {
+    fn strings_are_padded_or_truncated() {
         let padded = |text: &str, length, fill: &str, side| {
             let mut out = Texts::with_rows(1);
             pad(&mut out, text, length, fill, side).unwrap();
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_not_made_longer_than_values_can_be() {
+    fn results_respect_the_value_size_limit() {
         let count = |count: i64| -> ArrayRef { Arc::new(Int64Array::from(vec![count])) };
         assert_eq!(only(repeated(&[texts(&["ab"]), count(3)])), "ababab");
         assert_eq!(only(repeated(&[texts(&["ab"]), count(-3)])), "");
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_replaced_and_joined() {
+    fn strings_are_replaced_and_joined() {
         assert_eq!(only(replaced(&[texts(&["aXbX"]), texts(&["X"]), texts(&["--"])])), "a--b--");
         assert_eq!(only(replaced(&[texts(&["abc"]), texts(&[""]), texts(&["x"])])), "abc");
         assert_eq!(only(chained(&[texts(&["a"]), texts(&["b"])])), "ab");
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_cut_into_arrays() {
+    fn strings_are_split_into_arrays() {
         let parts = |text: &str, delimiter| {
             let mut parts = Vec::new();
             each_part(text, delimiter, |part| parts.push(part.to_owned()));

@@ -1,5 +1,5 @@
-//! Parts of texts and bytes by position: `substr`, `substring`, `overlay`, `left`, `right`. Also `length` and `chr`.
-//! Positions in a text count characters, from 1.
+//! Parts of strings and bytes by position: `substr`, `substring`, `overlay`, `left`, `right`. Also `length` and `chr`.
+//! Positions in a string count characters, from 1.
 
 use std::sync::Arc;
 
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_of_texts_count_characters_from_either_side() {
+    fn left_and_right_count_characters() {
         assert_eq!((left("éàü", 2), left("éàü", -1), left("ab", 5), left("ab", -5)), ("éà", "éà", "ab", ""));
         assert_eq!((right("éàü", 2), right("éàü", -1), right("ab", 5), right("ab", -5)), ("àü", "àü", "ab", ""));
         assert_eq!((left("ab", 0), right("ab", 0), right("ab", i32::MIN)), ("", "", ""));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_lies_over_a_text() {
+    fn overlay_replaces_a_substring() {
         assert_eq!(overlay("Txxxxas", "hom", 2, Some(4)).unwrap(), "Thomas");
         assert_eq!(overlay("abcdef", "xyz", 2, None).unwrap(), "axyzef");
         assert_eq!(overlay("abc", "x", 2, Some(-1)).unwrap(), "axabc");

@@ -13,7 +13,7 @@ use crate::string_budget::Texts;
 use crate::text::quoting::{quote_identifier, quote_literal};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    // The planner has converted the arguments to texts.
+    // The planner has converted the arguments to strings.
     static FORMAT: &[Form] =
         &[Form::new(&[Kind::Text], Kind::Text, formats), Form::repeated(&[Kind::Text, Kind::Any], Kind::Text, formats)];
     of_forms(&[("format", FORMAT)])

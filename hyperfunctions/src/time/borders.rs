@@ -33,7 +33,7 @@ pub(super) struct Borders {
 }
 
 impl Borders {
-    /// Refuses a width that is not positive.
+    /// Rejects a width that is not positive.
     pub(super) fn try_new(bucketing: &Bucketing, time: &SqlType, zone: Zone) -> Result<Self> {
         if bucketing.width <= 0 {
             return Err(refusal(INVALID_PARAMETER_VALUE, "period must be greater than 0"));

@@ -31,7 +31,7 @@ pub(crate) enum Width {
 }
 
 impl Width {
-    /// Refuses the same widths as TimescaleDB: months combined with days or time, and widths that are not positive.
+    /// Rejects the same widths as TimescaleDB: months combined with days or time, and widths that are not positive.
     pub(crate) fn try_new(interval: IntervalMonthDayNano) -> Result<Self> {
         if interval.months != 0 {
             if interval.days != 0 || interval.nanoseconds != 0 {

@@ -20,7 +20,7 @@ pub struct BucketRange {
     finish: i64,
     /// Local start of the current bucket of months, or of the next bucket of a fixed width in a zone.
     local: i64,
-    /// A start that a clock change has skipped, and so moved behind the starts of later buckets.
+    /// A start that a clock change has skipped, and so moved past the starts of later buckets.
     moved: Option<i64>,
     current: Option<i64>,
 }
@@ -49,7 +49,7 @@ impl BucketRange {
     }
 
     /// # Errors
-    /// `time_bucket` refuses the width, or a bound is infinite or out of range.
+    /// `time_bucket` rejects the width, or a bound is infinite or out of range.
     pub fn of_times(
         width: IntervalMonthDayNano,
         zone: Option<Zone>,

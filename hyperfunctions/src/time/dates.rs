@@ -1,5 +1,5 @@
 //! Sums of dates and days, sums of intervals, and `date_bin`. Results outside the range of PostgreSQL's types are
-//! refused. Infinite dates stay infinite.
+//! rejected. Infinite dates stay infinite.
 
 use std::sync::Arc;
 
@@ -106,7 +106,7 @@ pub(crate) fn interval_of(months: i32, days: i32, time_ns: i128) -> Option<Inter
 
 fn bins(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let [strides, times, origins] = columns else { return internal_err!("date_bin takes three arguments") };
-    let DataType::Timestamp(_, zone) = times.data_type() else { return internal_err!("date_bin of no timestamps") };
+    let DataType::Timestamp(_, zone) = times.data_type() else { return internal_err!("date_bin needs timestamps") };
     let strides = strides.as_primitive::<IntervalMonthDayNanoType>().iter();
     let times = times.as_primitive::<TimestampMicrosecondType>().iter();
     let origins = origins.as_primitive::<TimestampMicrosecondType>().iter();

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_cannot_be_filled_are_refused() {
+    fn values_that_cannot_be_filled_are_rejected() {
         use DataType::{Boolean, Float64, Int32, Null, Utf8};
         assert_eq!(of_last_value(&[Int32, Null, Boolean]).unwrap(), [Int32, Int32, Boolean]);
         assert!(of_last_value(&[Float64, Int32]).is_none());

@@ -123,7 +123,7 @@ impl BucketGrid {
         self.overtaken(local).map_or(local, |bucket| bucket.start)
     }
 
-    /// Moves a border behind the buckets that are out of order, if it lies among them.
+    /// Moves a border past the buckets that are out of order, if it lies among them.
     fn up(&self, border: i64) -> i64 {
         self.overtaken(border).map_or(border, |bucket| self.borders.ceil(bucket.moved + 1))
     }

@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_made_of_parts_that_exist() {
+    fn make_date_validates_its_fields() {
         assert_eq!(date(&[2000, 1, 1]).unwrap(), 10_957);
         assert_eq!(i64::from(date(&[-1, 1, 1]).unwrap()), days_of(0, 1, 1));
         for parts in [[0, 1, 1], [2023, 2, 29], [2024, 13, 1], [2024, 1, 0]] {

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_ends_make_unknown_what_they_could_decide() {
+    fn null_ends_follow_three_valued_logic() {
         let open = Span::new(None, Some(3)).unwrap();
         let span = |start, end| Span::new(Some(start), Some(end)).unwrap();
         assert_eq!(do_overlap(open, span(1, 5)), Some(true));

@@ -42,7 +42,7 @@ enum Scale {
     Integer,
     Days,
     Microseconds,
-    /// A field of a time, with this many digits behind the point.
+    /// A field of a time, with this many digits after the point.
     Field(i8),
 }
 
@@ -120,7 +120,7 @@ impl TimeSteps {
     }
 
     /// The steps with one more call. Its arguments are constants, and `None` for the result so far. The answer is
-    /// `None` if the call does not keep the order, or refuses its constants.
+    /// `None` if the call does not keep the order, or rejects its constants.
     #[must_use]
     pub fn then(&self, kernel: &ScalarUDF, arguments: &[Option<&ScalarValue>]) -> Option<Self> {
         // A user's routine may have the name of a kernel.

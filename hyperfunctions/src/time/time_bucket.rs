@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn widths_that_make_no_sense_are_refused() {
+    fn invalid_widths_are_rejected() {
         let refused = |width, expected: &str| {
             let error = call(vec![width, timestamp("2024-01-01 00:00")]).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");

@@ -154,8 +154,8 @@ fn truncate(unit: Unit, us: i64) -> Option<i64> {
     start.checked_mul(US_PER_DAY)
 }
 
-/// Truncates in local time. Hours and smaller units keep the offset of the value, so an hour that a clock change
-/// repeats stays apart from its twin. Days and larger units take the offset of their start.
+/// Truncates in local time. Hours and smaller units keep the offset of the value, so the two occurrences of a repeated
+/// hour stay distinct. Days and larger units take the offset of their start.
 fn truncate_in(zone: Zone, unit: Unit, us: i64) -> Option<i64> {
     let local = zone.to_local(us)?;
     let start = truncate(unit, local)?;

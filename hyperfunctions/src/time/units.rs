@@ -10,7 +10,7 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl}
 /// Calls the function once for each unit, with that unit as a constant and with the rows that have it.
 pub(crate) fn for_each_unit(function: &dyn ScalarUDFImpl, args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let units = args.args[0].to_array(args.number_rows)?;
-    let Some(units) = units.as_string_opt::<i32>() else { return internal_err!("a unit that is no text") };
+    let Some(units) = units.as_string_opt::<i32>() else { return internal_err!("time unit is not a string") };
     let mut rows_by_unit: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
     for (row, unit) in (0..).zip(units).filter_map(|(row, unit)| Some((row, unit?))) {
         rows_by_unit.entry(unit).or_default().push(row);

@@ -145,7 +145,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     form::functions(ACCESSORS)
 }
 
-/// True, or else an error. Of our own bytes it reads only the length.
+/// True, or else an error. Reads only the length of our own bytes.
 fn check(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let is_whole = |mut bytes: &[u8]| match bytes.starts_with(TOOLKIT_TEXT) {
         true => Summary::read(&mut bytes).is_ok(),

@@ -147,7 +147,7 @@ impl Digest {
     }
 }
 
-/// The value at a share of the way between two others; the nearer one if the way is infinite.
+/// Interpolates between two values; the nearer one if their distance is infinite.
 fn between(from: f64, to: f64, share: f64) -> f64 {
     match to - from {
         way if way.is_finite() => from + way * share,

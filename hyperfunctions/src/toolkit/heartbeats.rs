@@ -79,7 +79,7 @@ impl HeartbeatSummary {
 
     pub(super) fn is_live_at(&self, time: i64) -> Result<bool> {
         if !(self.covered.start..=self.covered.end).contains(&time) {
-            return Err(invalid("the time lies outside of what the heartbeat_agg covers"));
+            return Err(invalid("the time is outside the range of the heartbeat_agg"));
         }
         Ok(self.live_ranges().any(|span| (span.start..span.end).contains(&time)))
     }

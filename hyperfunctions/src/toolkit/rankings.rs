@@ -1,5 +1,5 @@
 //! The accessors of `min_n`, `max_n` and `mcv_agg`. A set of rows has one function for each column, which returns an
-//! array. Values of any type are texts here, which the planner converts.
+//! array. Values of any type are strings here, which the planner converts.
 
 use std::sync::Arc;
 

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_make_the_whole() {
+    fn merged_sketches_equal_a_single_sketch() {
         let mut whole = sketch([1e6, 2e6]);
         whole.join(sketch((1..=300).map(f64::from)));
         assert_eq!(whole, sketch((1..=300).map(f64::from).chain([1e6, 2e6])));

@@ -68,7 +68,7 @@ impl Timeline {
         self.periods.first().is_some_and(|first| first.state.number.is_some())
     }
 
-    /// Refuses to read texts as integers, and integers as texts.
+    /// Rejects reading strings as integers, and the reverse.
     pub(super) fn with_integers(self, wanted: bool) -> Result<Self> {
         if self.has_integers() == wanted {
             return Ok(self);

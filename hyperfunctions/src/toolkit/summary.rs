@@ -152,7 +152,7 @@ impl Summary {
         Ok(())
     }
 
-    /// Drops what the summary has kept only to join others faster.
+    /// Drops the state that only speeds up merging.
     pub(super) fn compact(&mut self) {
         match self {
             Self::Digest(digest) => digest.compress(),

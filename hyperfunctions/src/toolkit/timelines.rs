@@ -60,7 +60,7 @@ fn timeline(summary: Summary, accessor: &str) -> Result<Timeline> {
     }
 }
 
-/// The state in a column of texts or of bigints.
+/// The state in a text or bigint column.
 pub(super) fn state_in(column: &ArrayRef, row: usize) -> State {
     match column.as_primitive_opt::<Int64Type>() {
         Some(numbers) => State { text: String::new(), number: Some(numbers.value(row)) },

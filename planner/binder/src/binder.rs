@@ -79,7 +79,7 @@ pub enum Parameter {
     /// Its first use that needs a type decides it.
     Open,
     Typed(Type),
-    /// A text counts as a quoted literal, since all types that are held as texts arrive as one.
+    /// A text counts as a quoted literal, since all types that are held as text arrive as one.
     Value(ScalarValue),
 }
 

@@ -77,18 +77,18 @@ pub fn extension_of(from: &Type, to: &Type) -> Option<Context> {
     use Type::{Bool, Bytea, Catalog, Date, Int4, Int8, Interval, Time, Timestamp, Timestamptz, Uuid};
     let is_unsigned = |of: &Type| of.is_oid() || matches!(of, Catalog(CatalogType::Xid | CatalogType::Cid));
     Some(match (from, to) {
-        // These are held as texts, and clients get their parameters described as texts.
+        // These are held as text, and clients get their parameters described as text.
         (Type::Enum(_) | Catalog(CatalogType::Void), Type::Text) => Context::Implicit,
         (Type::Text | Type::Varchar, Type::Enum(_)) => Context::Assignment,
         // Released versions stored summaries as bytea, and clients still get them so.
         (Bytea, Type::Summary(_)) => Context::Implicit,
-        // Results have the rows of tables as texts.
+        // Results have the rows of tables as text.
         (Type::Text, Type::Record(row)) if row.name.is_some() && row.composite.is_none() => Context::Implicit,
         // The functions that return json now returned jsonb.
         (Type::Json, Type::Jsonb) => Context::Implicit,
         (Type::Json, to) if *to == Bool || is_number(to) => Context::Explicit,
         (from, Int8) if is_unsigned(from) => Context::Implicit,
-        // A parameter that is an array of any type that is held as texts arrives as an array of texts.
+        // An array parameter whose elements are held as text arrives as `text[]`.
         (Type::Array(from), Type::Array(to)) if **from == Type::Text && (**to == Type::Jsonb || to.is_oid()) => {
             Context::Assignment
         }

@@ -42,7 +42,7 @@ pub trait Catalog {
     /// The functions and procedures of this name that users have created.
     fn routines(&self, name: &Name) -> Result<Vec<Arc<Function>>>;
 
-    /// The type that a kernel returns for these arguments; `None` if it refuses them.
+    /// The type that a kernel returns for these arguments; `None` if it rejects them.
     fn derive(&self, kernel: &str, kind: Kind, arguments: &[Expr]) -> Option<Type>;
 
     /// Tells the client that a clause has no effect.

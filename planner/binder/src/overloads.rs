@@ -180,7 +180,7 @@ impl<'a> Candidate<'a> {
         parameters.iter().map(|of| of.absent).enumerate().all(is_served).then_some(Self { function, places })
     }
 
-    /// Refuses the call of a user's routine in which only literals stand for `anyelement` and its family.
+    /// Rejects the call of a user's routine in which only literals stand for `anyelement` and its family.
     pub(crate) fn check_determined(&self, arguments: &Arguments) -> Result<(), SqlError> {
         let is_element = |at: &usize| self.pattern(*at).family() == Some(Pattern::Element);
         let mut types = (0..self.places.len()).filter(is_element).map(|at| &arguments.values[at].of).peekable();

@@ -27,7 +27,7 @@ const UNPRINTABLE: &str = "(*?)";
 pub enum Style {
     /// Without the conversions that the binder adds.
     Terse,
-    /// With all conversions. Queries with equal texts mean the same.
+    /// With all conversions. Queries that print alike are equivalent.
     Typed,
 }
 

@@ -45,7 +45,7 @@ pub enum BoundOperation {
     Merge(Box<BoundMerge>),
 }
 
-/// The way by which a statement reaches a table, which decides whose privileges count.
+/// The path by which a statement reaches a table, which decides whose privileges count.
 #[derive(Clone, Debug, Default)]
 pub struct TableAccess {
     /// The view whose query has the locking clause.
@@ -72,7 +72,7 @@ pub struct ViewCheck {
     pub violations: OutputQuery,
 }
 
-/// The policies whose violation fails a write. Those that only hide rows belong to the scan of its target.
+/// The policies whose violation fails a write. Policies that only hide rows belong to the target's scan.
 #[derive(Clone, Debug, Default)]
 pub struct WritePolicies {
     pub old_rows: Vec<PolicyCheck>,

@@ -515,7 +515,7 @@ impl Expr {
         matches!(self.node, Node::Grouping(_)).then(|| self.own_parts().filter_map(Self::level).min().unwrap_or(0))
     }
 
-    /// The highest volatility of the calls and casts. Those of a query's aggregates, windows and sets do not count.
+    /// The highest volatility of the calls and casts. A query's aggregates, windows and sets do not count.
     #[must_use]
     pub fn volatility(&self) -> Volatility {
         let own = match &self.node {

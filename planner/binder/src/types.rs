@@ -60,7 +60,7 @@ pub enum Type {
 pub const OID: Type = Type::Catalog(CatalogType::Oid);
 pub const NAME: Type = Type::Catalog(CatalogType::Name);
 
-/// The length or the digits that a column or a cast declares. That of an array applies to its elements.
+/// The length or the digits that a column or a cast declares. An array's typmod applies to its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Typmod {
     Length(u32),
@@ -115,7 +115,7 @@ pub struct DomainType {
     pub not_null: bool,
     /// Name and condition of each CHECK constraint, in the order in which they are tested.
     pub checks: Vec<(String, String)>,
-    /// The way from a checked value to its parts that have the domain; empty if the value itself has it.
+    /// The path from a checked value to its parts that have the domain; empty if the value itself has it.
     pub path: Vec<Part>,
 }
 
@@ -156,7 +156,7 @@ impl Type {
         Self::Record(Arc::new(Record { name: None, fields, composite: None }))
     }
 
-    /// A composite type or the row type of a relation. Fields whose enum types `enums` lacks are texts.
+    /// A composite type or the row type of a relation. Fields whose enum types `enums` lacks are text.
     #[must_use]
     pub fn of_composite(of: &Arc<RecordType>, enums: &Enums) -> Self {
         let field = |field: &RecordField| {
@@ -179,7 +179,7 @@ impl Type {
         if let Self::Record(record) = self.innermost() { record.composite.as_ref() } else { None }
     }
 
-    /// The type with no limit on the length of any field. A cast would cut a text that an assignment must refuse.
+    /// The type with no limit on the length of any field. A cast would truncate a string that an assignment rejects.
     #[must_use]
     pub fn without_lengths(&self) -> Self {
         let field = |field: &Field| Field {
@@ -256,7 +256,7 @@ impl Type {
         self.category() == Category::String
     }
 
-    /// Whether values are packed times or dates, whose texts depend on the session.
+    /// Whether values are packed times or dates, whose text form depends on the session.
     #[must_use]
     pub fn has_times(&self) -> bool {
         matches!(
@@ -514,7 +514,7 @@ impl EnumType {
         if self.is_visible { name } else { format!("{}.{name}", quote_identifier(&self.namespace)) }
     }
 
-    /// Fails with 22P02 unless all texts are labels, also those within arrays.
+    /// Fails with 22P02 unless all strings are labels, also those within arrays.
     pub fn check(&self, texts: &ArrayRef) -> Result<()> {
         if let Some(lists) = texts.as_list_opt::<i32>() {
             return lists.iter().flatten().try_for_each(|list| self.check(&list));

@@ -68,7 +68,7 @@ pub(crate) fn grows_below(condition: &Expr, operator: &LogicalPlan) -> bool {
     copied.sum::<usize>() > COPIED_TERMS_MAX
 }
 
-/// Whether the keys of a sort, or of the sort below a limit, would grow too much on their way through the projections
+/// Whether the keys of a sort, or of the sort below a limit, would grow too much when pushed through the projections
 /// below it.
 pub(crate) fn multiplies_sort_keys(plan: &LogicalPlan) -> bool {
     /// For each column, about the number of terms of its expression over the rows below all projections.
@@ -126,7 +126,7 @@ pub(crate) fn too_complex(detail: String) -> DataFusionError {
     external(SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex").with_detail(detail))
 }
 
-/// Whether a condition would grow too much on its way through all projections of a physical plan.
+/// Whether a condition would grow too much when pushed through all projections of a physical plan.
 pub(crate) fn multiplies_conditions(plan: &dyn ExecutionPlan) -> bool {
     fn leaves_of(expr: &Arc<dyn PhysicalExpr>) -> usize {
         expr.children().into_iter().map(leaves_of).sum::<usize>().max(1)

@@ -276,7 +276,7 @@ impl<'a> GenericPlanBuilder<'a> {
             let held = self.parameters[index].data_type();
             let position = self.generic_parameters.iter().position(|other| *other == index);
             let position = position.filter(|_| held != DataType::Utf8 || text_reading(of) == Some(Reading::Text));
-            let refused = || SqlError::unsupported("a plan with a text beside another type is not kept");
+            let refused = || SqlError::unsupported("a plan with a string beside another type is not cached");
             return Ok(made(self.constants.len() + position.ok_or_else(refused)?, held));
         };
         let reading = match &self.constants[number].what {

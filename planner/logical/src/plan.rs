@@ -148,7 +148,7 @@ impl<'a> Planning<'a> {
         self.relations.objects().domains()
     }
 
-    /// The type by which a column's values are read from clients. The catalog has texts for a composite type.
+    /// The type by which a column's values are read from clients. The catalog has text for a composite type.
     pub fn type_of(&self, column: &Column) -> SqlType {
         let oid = column.modifier.and_then(Modifier::type_oid);
         let composite = oid.and_then(|oid| self.relations.objects().composite(oid & !ARRAY_OID_BIT));
@@ -309,7 +309,7 @@ pub(crate) fn with_order_of_keys(query: &Query) -> Option<Query> {
     Some(Query { order, ..query.clone() })
 }
 
-/// A query that makes no calls for the rows after the first `count`; `None` if nobody could tell the difference.
+/// A query that makes no calls for the rows after the first `count`; `None` if the difference is unobservable.
 fn with_limit_on_calls(query: &Query, count: usize) -> Option<Query> {
     let has_one_row = query.relations.is_empty() && query.sets.is_empty();
     if has_one_row || query.volatility != Volatility::Effects && !calls_routine(query) {

@@ -102,7 +102,7 @@ pub fn loose_columns(table: &Table) -> Result<(Arc<DFSchema>, SchemaRef), SqlErr
     Ok((Arc::new(columns), schema))
 }
 
-/// Refuses an expression whose value for one row changes with time.
+/// Rejects an expression whose value for one row changes with time.
 fn check_immutable(expr: &Expr, message: &str) -> Result<(), SqlError> {
     let changes = |part: &Expr| {
         let Expr::ScalarFunction(call) = part else { return Ok(false) };

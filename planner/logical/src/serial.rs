@@ -24,7 +24,7 @@ use meridian_fragment::join::Plan;
 use meridian_fragment::operator_methods;
 use meridian_planner_base::errors::external;
 
-/// Most single rows that become one batch again. Plans with long texts have batches of this size.
+/// Most single rows that become one batch again. Plans with long strings have batches of this size.
 const GATHERED_ROWS_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Hash)]

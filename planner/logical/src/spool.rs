@@ -56,7 +56,7 @@ pub fn in_memory(rows: &RecordBatch) -> Result<Arc<dyn TableProvider>> {
     Ok(Arc::new(MemTable::try_new(schema, vec![vec![rows]])?))
 }
 
-/// Gives fields distinct names. Those that one plan has made up could come up again in the next.
+/// Gives fields distinct names. Names that one plan generated could recur in the next.
 pub fn numbered_fields(fields: &[FieldRef]) -> SchemaRef {
     let renamed = fields.iter().enumerate().map(|(position, field)| {
         field.as_ref().clone().with_name(format!("{}_{position}", shown(field.name()))).with_nullable(true)

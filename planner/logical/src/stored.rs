@@ -24,13 +24,13 @@ pub enum ExpressionScope {
 }
 
 impl Planning<'_> {
-    /// A text that means here what a query has meant where it was bound; `None` if the printer has none.
+    /// SQL that binds here to the same meaning as the bound query; `None` if the printer has none.
     pub fn printed(&self, query: &Query, naming: Option<Naming<'_>>) -> Option<String> {
         let mut texts = [Style::Terse, Style::Typed].into_iter().map(|style| print(query, style, naming));
         texts.find(|text| self.means(text, query, naming))
     }
 
-    /// Whether a text means here what a query has meant where it was bound.
+    /// Whether `text` binds here to the same meaning as the bound query.
     pub fn means(&self, text: &str, query: &Query, naming: Option<Naming<'_>>) -> bool {
         parse_query_text(text).and_then(|tree| self.bind(&tree)).is_ok_and(|found| {
             column_types(&found) == column_types(query)

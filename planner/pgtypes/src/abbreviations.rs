@@ -4,7 +4,7 @@
 
 use meridian_proto::zone::{TimeZone, Zone};
 
-/// An abbreviation that means what it meant in its zone at the time, as `MSK` does.
+/// An abbreviation whose offset follows the history of its zone, as `MSK` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shifting {
     name: &'static str,

@@ -13,9 +13,9 @@ const WINDOW_BYTES: usize = 2048;
 /// Length of a message's head: its kind and its length.
 const HEAD_BYTES: usize = 5;
 
-/// Number of rows for which texts must stay the same. Otherwise their fields are written one by one.
+/// Number of rows for which strings must stay the same. Otherwise their fields are written one by one.
 const STEADY_ROWS_MIN: usize = 8;
-/// Number of rows after which the texts are compared again.
+/// Number of rows after which the strings are compared again.
 const STEADY_ROWS_MAX: usize = 1024;
 
 /// Writes rows. Each column is in text or in binary form.
@@ -32,7 +32,7 @@ pub struct ColumnWriter {
     pub is_binary: bool,
 }
 
-/// Adjacent text columns. Those that describe a series stay the same for many rows, so their encoded fields are copied
+/// Adjacent text columns. The columns of a series stay the same for many rows, so their encoded fields are copied
 /// together.
 struct Steady {
     columns: Range<usize>,
@@ -170,7 +170,7 @@ mod tests {
         message
     }
 
-    /// Texts that stay the same for some rows. Some changes keep the length of the text.
+    /// Strings that stay the same for some rows. Some changes keep the length of the string.
     fn texts(random: &mut StdRng, rows: usize) -> StringArray {
         let (every, longest) = (random.random_range(1..400), [3, 40, 900][random.random_range(0..3)]);
         let has_nulls = random.random_ratio(1, 5);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_the_fields_of_their_columns_whether_or_not_texts_stay_the_same() {
+    fn repeated_strings_do_not_change_row_encoding() {
         let mut random = StdRng::seed_from_u64(1);
         let format = Format::default();
         for _ in 0..200 {

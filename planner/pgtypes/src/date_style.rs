@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_and_contradictory_words_are_refused() {
+    fn unknown_and_contradictory_words_are_rejected() {
         let detail = |text: &str| {
             let refused = DateStyle::parse(text, DateStyle::default(), DateStyle::default()).unwrap_err();
             assert_eq!(refused.sqlstate, "22023");

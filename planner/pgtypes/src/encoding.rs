@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn every_byte_with_a_character_comes_back() {
+    fn every_defined_byte_round_trips() {
         for encoding in [Encoding::Latin1, Encoding::Win1252] {
             for byte in 1..=255_u8 {
                 let text = [byte];
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_encoding_has_not_is_refused() {
+    fn unmappable_characters_are_rejected() {
         assert_eq!(*Encoding::Win1252.encode("5 €, ü").unwrap(), *b"5 \x80, \xfc");
         let refused = Encoding::Latin1.encode("€").unwrap_err();
         assert_eq!(refused.sqlstate, "22P05");

@@ -4,7 +4,7 @@ use meridian_proto::sqlstate::{
     INVALID_BINARY_REPRESENTATION, INVALID_TEXT_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE, PROTOCOL_VIOLATION,
 };
 
-/// A value that was refused. `message`, `detail`, `hint` and `context` are PostgreSQL's fields M, D, H and W.
+/// A value that was rejected. `message`, `detail`, `hint` and `context` are PostgreSQL's fields M, D, H and W.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ValueError {

@@ -119,7 +119,7 @@ mod tests {
     use crate::parse_interval;
 
     #[test]
-    fn each_style_reads_what_it_writes() {
+    fn each_style_round_trips() {
         for (literal, texts) in [
             ("0", ["@ 0", "0", "PT0S"]),
             ("-3 days -01:00:01", ["@ 3 days 1 hour 1 sec ago", "-3 1:00:01", "P-3DT-1H-1S"]),

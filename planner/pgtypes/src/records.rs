@@ -1,7 +1,7 @@
-//! Values of composite types between their two forms. Tables and results hold them *packed*, as their texts under the
+//! Values of composite types between their two forms. Tables and results hold them *packed*, in text form under the
 //! default settings. Plans and encoders work on them *unpacked*, as Arrow structs.
 //!
-//! A deletion names a row by its bytes, after a plan has unpacked and packed it again. That must give the stored text,
+//! A tombstone names a row by its bytes, after a plan has unpacked and packed it again. That must give the stored text,
 //! also in later releases. A packed text lacks the NULLs at its end, so ADD ATTRIBUTE changes none.
 
 use std::sync::Arc;

@@ -98,11 +98,11 @@ fn copied_rows_of_each_format_are_read_again() {
 }
 
 #[test]
-fn values_are_read_or_refused() {
+fn values_are_read_or_rejected() {
     replay("value", value_arbitrary);
 }
 
 #[test]
-fn copied_rows_are_read_or_refused() {
+fn copied_rows_are_read_or_rejected() {
     replay("copy", copy_arbitrary);
 }

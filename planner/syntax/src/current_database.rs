@@ -1,4 +1,4 @@
-//! The database for which a text is parsed. A name may begin with that database, and with no other. Stored texts are
+//! The database for which a text is parsed. A name may begin with that database, and with no other. Stored SQL is
 //! parsed for none, so that a view keeps its meaning in a database that was renamed or copied.
 
 use std::cell::RefCell;

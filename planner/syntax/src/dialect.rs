@@ -1,6 +1,6 @@
 //! PostgreSQL's dialect for sqlparser. sqlparser tries some forms in several ways and backtracks, so the work doubles
-//! with each level of nesting, above all for `f(f(f(...)))`. Here the arguments of functions are parsed once. For what
-//! still doubles there is a limit of steps that no sensible statement reaches.
+//! with each level of nesting, above all for `f(f(f(...)))`. Here the arguments of functions are parsed once. The
+//! remaining cases have a limit of steps that no sensible statement reaches.
 
 use std::any::TypeId;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
@@ -93,7 +93,7 @@ impl Postgres {
     }
 }
 
-/// Reads `IN` with plain numbers and texts, of which programs send thousands. sqlparser tries many forms for each.
+/// Reads `IN` with plain numbers and strings, of which programs send thousands. sqlparser tries many forms for each.
 fn list_of_constants(parser: &mut Parser, left: &Expr) -> Option<Expr> {
     let (start, token) = (parser.index(), |at: usize| &parser.token_at(at).token);
     let negated = keyword(parser.token_at(start)) == Keyword::NOT;
@@ -216,7 +216,7 @@ impl Dialect for Postgres {
             return Some(quantified(parser, left, operator));
         }
         if is_match_operator(parser) {
-            // Released versions take `s ~ a || b` for a match with both parts, which PostgreSQL refuses as a condition.
+            // Released versions take `s ~ a || b` for a match with both parts, which PostgreSQL rejects as a condition.
             return self.delegate(self.prec_value(Precedence::Like));
         }
         if let Some(negated) = eat_list_after_subquery(parser) {

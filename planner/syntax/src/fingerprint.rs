@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-/// Length of the longest text that has a shape. Longer texts are planned each time.
+/// Length of the longest query with a fingerprint. Longer ones are planned each time.
 const BYTES_MAX: usize = 16 << 10;
 const CONSTANTS_MAX: usize = 500;
 /// Characters that mark constants in a shape. A text that contains these characters has no shape.
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_characters_alone_do_not_tell_have_no_shape() {
+    fn ambiguous_queries_have_no_fingerprint() {
         for text in [
             "SELECT E'a\\'b'",
             "SELECT U&'x'",

@@ -38,7 +38,7 @@ pub fn starts_at(span: Span, place: Place) -> bool {
     span.start == Location { line: place.line.into(), column: place.column.into() }
 }
 
-/// Whether the literal at a place of an expression is cast to `text`. `nextval('s'::text)` finds `s` anew at each call.
+/// Whether the literal at a place of an expression is cast to `text`. `nextval('s'::text)` looks up `s` at each call.
 pub fn is_cast_to_text(tree: &impl ast::Visit, place: Place) -> bool {
     let find = |part: &ast::Expr| match part {
         ast::Expr::Cast { expr, data_type: ast::DataType::Text, kind: _, format: _ } if matches!(expr.as_ref(), ast::Expr::Value(literal) if starts_at(literal.span, place)) => {
@@ -50,7 +50,7 @@ pub fn is_cast_to_text(tree: &impl ast::Visit, place: Place) -> bool {
 }
 
 /// The text of an expression after `replace` has seen each literal that names a relation. No catalog is asked, since
-/// the relation may be gone.
+/// the relation may be dropped.
 pub fn map_relation_literals(text: &str, replace: &dyn Fn(&Name) -> Option<String>) -> Result<String, SqlError> {
     let mut tokens = tokenize(text)?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));

@@ -1,4 +1,4 @@
-//! Parses texts to statements. sqlparser reads queries, INSERT and CREATE TABLE. The other statements are short, and
+//! Parses SQL into statements. sqlparser reads queries, INSERT and CREATE TABLE. The other statements are short, and
 //! are read here in every form that clients send.
 
 use std::sync::Arc;
@@ -778,7 +778,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_distinct_ends_before_and_and_or() {
+    fn is_distinct_from_binds_tighter_than_and_or() {
         let check = |text: &str, expected: &str| {
             let ast::Expr::BinaryOp { left, op, .. } = parse_expression(text).unwrap() else { panic!("{text}") };
             assert_eq!(format!("{left} | {op}"), expected);
@@ -844,7 +844,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_supported_is_named() {
+    fn errors_name_the_unsupported_feature() {
         let check = |sql: &str, message: &str| assert_eq!(refusal(sql), ("0A000".to_owned(), message.to_owned()));
         check("ALTER TABLE t DISABLE RULE a", "ALTER TABLE ... DISABLE RULE a is not supported");
     }

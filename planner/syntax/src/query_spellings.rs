@@ -1,5 +1,5 @@
-//! Forms of queries that sqlparser lacks. Their tokens become forms that it has, with marks for the
-//! binder. A tree with such marks can be printed and parsed again, as views are.
+//! Forms of queries that sqlparser lacks. Their tokens become forms that it has, with markers for the binder. A tree
+//! with such markers can be printed and parsed again, as views are.
 
 use sqlparser::ast::{Expr, Ident, OrderByExpr, WindowSpec};
 use sqlparser::keywords::Keyword;
@@ -33,7 +33,7 @@ impl Exclusion {
         }
     }
 
-    /// Gives a window that is about to be printed its clause in place of the mark.
+    /// Gives a window that is about to be printed its clause in place of the marker.
     pub(crate) fn spell_out(window: &mut WindowSpec) {
         let (_, Some(exclusion)) = Self::split(&window.order_by) else { return };
         window.order_by.pop();
@@ -174,7 +174,7 @@ fn level_from(tokens: &[TokenWithSpan], start: usize) -> Vec<usize> {
     outermost(tokens, start..tokens.len(), false)
 }
 
-/// Turns `ORDER BY a ROWS ... EXCLUDE TIES` into `ORDER BY a, mark ROWS ...`.
+/// Turns `ORDER BY a ROWS ... EXCLUDE TIES` into `ORDER BY a, marker ROWS ...`.
 fn exclusion_to_key(tokens: &mut Vec<TokenWithSpan>, exclude: usize) {
     let (exclusion, end) = match words(tokens, exclude + 1) {
         [Keyword::CURRENT, Keyword::ROW, _] => (Some(Exclusion::CurrentRow), exclude + 3),

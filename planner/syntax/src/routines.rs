@@ -1,4 +1,4 @@
-//! The syntax of code in the database: functions, procedures, triggers and PL/pgSQL.
+//! The syntax of routines: functions, procedures, triggers and PL/pgSQL.
 //!
 //! Modules in order; each uses only those above it.
 

@@ -115,7 +115,7 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             [Keyword::TRIM, ..] if is(&tokens, at + 1, &Token::LParen) => trim_to_call(&mut tokens, at),
             [_, Keyword::VARIADIC, _] if matches!(tokens[at].token, Token::LParen | Token::Comma) => {
                 let span = tokens[at + 1].span;
-                // The name of a named argument follows the mark.
+                // The name of a named argument follows the marker.
                 let mut mark = VARIADIC.to_owned();
                 if (is(&tokens, at + 3, &Token::RArrow) || is(&tokens, at + 3, &Token::Assignment))
                     && let Token::Word(name) = &tokens[at + 2].token
@@ -142,7 +142,7 @@ pub(crate) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     tokens
 }
 
-/// Moves the list of columns that begins at `open` behind the name of the referenced table.
+/// Moves the list of columns that begins at `open` after the name of the referenced table.
 fn set_columns_into_name(tokens: &mut Vec<TokenWithSpan>, open: usize) {
     let Some(close) = (open..tokens.len()).find(|at| is(tokens, *at, &Token::RParen)) else { return };
     let Some(references) = tokens[..open].iter().rposition(|word| keyword(word) == Keyword::REFERENCES) else { return };
@@ -226,7 +226,7 @@ fn star_of_fields(tokens: &[TokenWithSpan]) -> Option<usize> {
     (last[0].token == Token::Period && last[1].token == Token::Mul).then_some(2 * at + 2)
 }
 
-/// Turns `USING (a, b) AS j` into `USING (a, b, mark.j)`. The USING of DELETE and MERGE has no list of names.
+/// Turns `USING (a, b) AS j` into `USING (a, b, marker.j)`. The USING of DELETE and MERGE has no list of names.
 fn alias_into_list(tokens: &mut Vec<TokenWithSpan>, open: usize) {
     let is_word = |at: usize| tokens.get(at).is_some_and(|token| matches!(token.token, Token::Word(_)));
     let mut close = open + 2;
@@ -242,7 +242,7 @@ fn alias_into_list(tokens: &mut Vec<TokenWithSpan>, open: usize) {
     tokens.splice(close..close + 3, last.map(|token| TokenWithSpan::new(token, span)));
 }
 
-/// Turns each `a[i].f = v` of SET into `mark = mark[i].f, a = v`, since sqlparser reads only names as targets.
+/// Turns each `a[i].f = v` of SET into `marker = marker[i].f, a = v`, since sqlparser reads only names as targets.
 fn subscripts_apart(tokens: &mut Vec<TokenWithSpan>, first: usize) {
     let (mut at, mut depth, mut target) = (first, 0, Some(first));
     let mut subscript = None;

@@ -145,7 +145,7 @@ pub enum Statement {
         channel: String,
         payload: String,
     },
-    /// A statement that is answered with its tag and has no effect: what it would end or change does not exist here.
+    /// A statement that only returns its tag: the state that it would end or change does not exist here.
     Nothing {
         tag: &'static str,
     },
@@ -312,7 +312,7 @@ pub struct CreateTable {
     pub if_not_exists: bool,
 }
 
-/// What each commit does to a temporary table.
+/// The effect of a commit on a temporary table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnCommit {
     #[default]

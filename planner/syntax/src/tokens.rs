@@ -493,7 +493,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_cut_at_semicolons_outside_of_quotes() {
+    fn statements_are_split_at_unquoted_semicolons() {
         let pieces = split(tokenize("select ';' -- ;\n; ; select $$;$$;").unwrap());
         assert_eq!(pieces.len(), 2);
     }
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn endless_expressions_are_refused() {
+    fn endless_expressions_are_rejected() {
         let text = format!("select 1{}", " + 1".repeat(DEPTH_MAX + 1));
         assert_eq!(tokenize(&text).unwrap_err().sqlstate, "54001");
         let text = |conditions: usize| format!("select true{}", " and a + 1 > 0".repeat(conditions));

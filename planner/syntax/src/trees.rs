@@ -69,7 +69,7 @@ pub(crate) fn bare(expr: &ast::Expr) -> ast::Expr {
     if let ast::Expr::Nested(inner) = expr { bare(inner) } else { expr.clone() }
 }
 
-/// Parses a part of a client's statement as if it stood between two fixed texts.
+/// Parses a part of a client's statement as if it stood between two fixed strings.
 pub(crate) fn parse_within(
     text: &str,
     before: &str,

@@ -1,4 +1,4 @@
-//! The names of users' types and of their fields within trees and stored texts.
+//! The names of users' types and of their fields within trees and stored SQL.
 
 use std::ops::ControlFlow;
 

@@ -44,7 +44,7 @@ pub(crate) const TEXT_SEARCH: &str = "text search";
 pub(crate) const INHERITANCE: &str = "inheritance";
 pub(crate) const PARTITIONING: &str = "declarative partitioning";
 
-/// The error for a form, with what to use instead where there is something.
+/// The error for an unsupported form, with an alternative if there is one.
 pub(crate) fn unbuilt(form: &str) -> SqlError {
     let error = SqlError::unsupported(format!("{form} is not supported"));
     match form {

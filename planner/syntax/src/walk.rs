@@ -1,4 +1,4 @@
-//! Walks over syntax trees. sqlparser compiles its walk anew for each type of visitor, some 3,000 functions each time.
+//! Walks over syntax trees. sqlparser recompiles its walk for each type of visitor, some 3,000 functions each time.
 //! Here all visitors hide behind one type, so the walk is compiled once for reading and once for changing.
 
 use std::ops::ControlFlow;
@@ -59,7 +59,7 @@ pub fn visit_relations<B>(tree: &impl Visit, each: impl FnMut(&ObjectName) -> Co
     tree.walk(&mut Relations(each))
 }
 
-/// A visitor whose reason to break off is kept aside, so that the walk need not know its type.
+/// A visitor whose break value is stored separately, so that the walk need not know its type.
 pub struct Caught<'a, V: ?Sized, B> {
     visitor: &'a mut V,
     end: ControlFlow<B>,

@@ -1,4 +1,4 @@
-//! Evaluates a SQL/JSON path. A lax path looks into arrays, and skips what lacks the structure that a step needs.
+//! Evaluates a SQL/JSON path. A lax path looks into arrays, and skips items without the structure that a step needs.
 
 use std::cell::Cell;
 use std::cmp::Ordering;

@@ -78,7 +78,7 @@ fn may_contain(long: &[Lookahead], short: &[Lookahead]) -> bool {
     short.len() < long.len() && long.windows(short.len()).any(|part| !excludes(part, short))
 }
 
-/// Whether the text decides every fork: if the first way matches, the others fail or give a shorter match. A match
+/// Whether the text decides every fork: if the first branch matches, the others fail or give a shorter match. A match
 /// then has only one path. `follow` is the lookahead after the nodes.
 fn are_deterministic(nodes: &[&Node], follow: Lookahead) -> bool {
     nodes.iter().try_rfold(follow, |follow, node| is_deterministic(node, follow).then(|| first(node, follow))).is_some()
@@ -160,7 +160,7 @@ impl Lookahead {
         }
     }
 
-    /// Whether this way needs a character that the other way cannot take.
+    /// Whether this branch needs a character that the other branch cannot take.
     fn excludes(self, other: Self) -> bool {
         !self.may_end && self.ascii & other.ascii == 0 && self.kinds & other.kinds == 0
     }

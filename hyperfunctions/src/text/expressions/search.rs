@@ -32,7 +32,7 @@ struct Way {
     is_loose: bool,
 }
 
-/// The next piece of a division.
+/// The next span of a division.
 enum Piece<'a> {
     Finished,
     Impossible,

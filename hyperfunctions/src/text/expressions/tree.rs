@@ -16,7 +16,7 @@ pub(super) const ANY_CHARACTER: &str = "(?s:.)";
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Options {
     pub ignores_case: bool,
-    /// Whether a dot and negated brackets refuse a line break.
+    /// Whether a dot and negated brackets exclude line breaks.
     pub stops_at_lines: bool,
     pub anchors_at_lines: bool,
     /// Whether white space and comments in the pattern are skipped.
@@ -78,7 +78,7 @@ pub(super) enum Edge {
     NoWord,
 }
 
-/// A set of characters. The `regex` crate decides what belongs to it, so that both ways of matching agree.
+/// A set of characters. The `regex` crate decides what belongs to it, so that both matchers agree.
 pub(super) struct Class {
     /// The set in the crate's syntax.
     pub text: String,

@@ -64,7 +64,7 @@ impl Binder<'_> {
         self.resolve(&object_name(name)?, function_name(name).is_some(), arguments)
     }
 
-    /// Built-in functions come first, so that nobody's routine can take their place in the statements of others.
+    /// Built-in functions come first, so that a user's routine cannot shadow them in other users' statements.
     fn resolve(&mut self, name: &Name, may_be_built_in: bool, arguments: Arguments) -> Result<Expr> {
         if let Some(procedure) = name.name.strip_prefix(HIDDEN) {
             return self.procedure(procedure, arguments);
@@ -116,7 +116,7 @@ impl Binder<'_> {
         Err(no_function(name, &arguments, is_ambiguous, may_be_built_in && all.is_empty() && routines.is_empty()))
     }
 
-    /// PostgreSQL refuses a call that is not unique. Released versions took the first built-in overload that can read
+    /// PostgreSQL rejects a call that is not unique. Released versions took the first built-in overload that can read
     /// its literals.
     pub(super) fn first_readable(
         &mut self,
@@ -146,7 +146,7 @@ impl Binder<'_> {
     }
 
     /// Released versions let each kernel convert its arguments, so such calls still work. Kernels cannot tell the types
-    /// apart that are held as texts or bytes.
+    /// apart that are held as text or bytes.
     fn by_kernel<'f>(&self, all: &'f [Arc<Function>], arguments: &Arguments) -> Option<(Candidate<'f>, Instance)> {
         let takes_disguised = |function: &Function| {
             function
@@ -196,7 +196,7 @@ impl Binder<'_> {
                 self.check_relation_name(&value)?;
             }
             let value = match (&value.node, wanted) {
-                // Digits in quotes are seconds. Those of a driver's string parameter are a number.
+                // Digits in quotes are seconds. Digits in a driver's string parameter are a number.
                 (Node::Literal(Some(_)), _)
                     if function.parameters[*place].of == Pattern::Width && self.has_no_client_parameters() =>
                 {

@@ -1,4 +1,4 @@
-//! The places where an expression stands, and what each of them allows.
+//! The clauses that can hold an expression, and their restrictions.
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Clause {

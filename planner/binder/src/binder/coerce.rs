@@ -119,8 +119,8 @@ impl Binder<'_> {
         Ok(common)
     }
 
-    /// Like [`Self::unify`]. In released versions texts may also meet values of another type, and are read as that.
-    /// With `spells_numbers`, numbers become texts instead.
+    /// Like [`Self::unify`]. In released versions strings may also meet values of another type, and are read as that.
+    /// With `spells_numbers`, numbers become strings instead.
     pub(super) fn unify_with_texts(
         &mut self,
         values: &mut [&mut Expr],
@@ -175,7 +175,7 @@ impl Binder<'_> {
             if has_unknown(&target.of) && target.of != Type::Unknown && column.of.composite().is_some() {
                 *target = self.convert(target.clone(), &column.of.without_lengths(), None, Context::Assignment)?;
             } else if target.of == Type::Unknown {
-                // A length is checked when the row is built, which refuses what a cast would cut.
+                // A length is checked when the row is built, which rejects what a cast would cut.
                 let typmod = column.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_)));
                 *target = self.convert(target.clone(), &column.of, typmod, Context::Assignment)?;
             }
@@ -244,7 +244,7 @@ fn length_of(value: &Expr) -> Option<u32> {
     }
 }
 
-/// Whether an expression of the last of these nested queries is a bare NULL, also by way of its relations.
+/// Whether an expression of the last of these nested queries is a bare NULL, also through its relations.
 fn is_always_null(value: &Expr, queries: &[&Query]) -> bool {
     let (Node::Column(column), Some(query)) = (&value.node, queries.last()) else { return value.is_null() };
     let of = |inner: &Query, around: &[&Query]| {

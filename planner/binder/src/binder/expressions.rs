@@ -149,7 +149,7 @@ impl Binder<'_> {
             return self.ignore(!is_string, "COLLATE of a value that is no string").map(|()| value);
         }
         Err(SqlError::unsupported(format!("COLLATE \"{name}\" is not supported"))
-            .with_hint("Texts are ordered by their bytes, as with COLLATE \"C\"."))
+            .with_hint("Strings are ordered by their bytes, as with COLLATE \"C\"."))
     }
 }
 

@@ -203,7 +203,7 @@ pub(super) fn endless_view(name: &Name) -> SqlError {
     SqlError::new(INVALID_OBJECT_DEFINITION, message)
 }
 
-/// Whether the catalog's type for a view's column describes what its query gives. It knows only the types of tables.
+/// Whether the catalog's type for a view's column matches the query's result. The catalog knows only table types.
 fn is_held_as(found: &Field, declared: &Field) -> bool {
     let is_plain =
         !matches!(found.of.innermost(), Type::Catalog(_) | Type::Summary(_) | Type::Enum(_) | Type::Record(_));

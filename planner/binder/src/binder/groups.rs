@@ -137,7 +137,7 @@ impl Binder<'_> {
         Ok(index)
     }
 
-    /// Refuses columns that are neither grouped nor aggregated. Those that a primary key determines become keys.
+    /// Rejects columns that are neither grouped nor aggregated. Columns determined by a primary key become keys.
     pub(super) fn check_groups(&mut self) -> Result<()> {
         let Level { query, has_varying_row, .. } = self.level();
         // The row is compared within aggregates, which see a key's value also in the sets that lack the key.

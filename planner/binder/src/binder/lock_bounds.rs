@@ -17,7 +17,7 @@ use crate::tree::{Choice, Expr, LockPace, Node, Query, RowWait, Source, Sublink}
 use crate::types::Type;
 use crate::{Result, deeper};
 
-/// The way in which a reader asks for the rows of a query.
+/// How a consumer pulls the rows of a query.
 #[derive(Clone, Default)]
 struct RowDemand {
     extent: ReadExtent,

@@ -237,7 +237,7 @@ fn resolve(symbol: &str, arguments: &Arguments) -> Result<(Candidate<'static>, I
         // Any operator gives NULL for these.
         Choice::Several(mut several) if arguments.values.iter().all(Expr::is_null) => Ok(several.remove(0)),
         _ if symbol == TEXT_SEARCH => {
-            Err(SqlError::unsupported(format!("operator {symbol} is not supported for texts"))
+            Err(SqlError::unsupported(format!("operator {symbol} is not supported for strings"))
                 .with_hint(INSTEAD_OF_TEXT_SEARCH))
         }
         choice => Err(no_operator(symbol, &arguments.values, matches!(choice, Choice::Several(_)))),

@@ -171,7 +171,7 @@ impl Binder<'_> {
         Ok(index)
     }
 
-    /// Refuses a name that two items from `first` on have, unless they are tables of different schemas.
+    /// Rejects a name that two items from `first` on have, unless they are tables of different schemas.
     pub(super) fn check_names(&mut self, first: usize, middle: usize) -> Result<()> {
         let (earlier, later) = self.level().items[first..].split_at(middle - first);
         for item in later.iter().filter(|item| item.name.as_ref().is_some_and(|name| !name.is_empty())) {

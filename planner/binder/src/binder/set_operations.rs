@@ -64,7 +64,7 @@ fn align_by_name(inputs: &mut [Query]) -> Result<()> {
         let place = |name: &String| input.names.iter().position(|own| own == name);
         let aligned: Vec<_> =
             names.iter().map(|name| place(name).map_or_else(null, |at| input.targets[at].clone())).collect();
-        // The old targets stay behind the new ones for the clauses that refer to them.
+        // The old targets stay after the new ones for the clauses that refer to them.
         input.order.iter_mut().for_each(|order| order.by += shift);
         input.groups.iter_mut().flat_map(|groups| &mut groups.targets).for_each(|(target, _)| *target += shift);
         if let Some(crate::tree::Distinct::On(keys)) = &mut input.distinct {

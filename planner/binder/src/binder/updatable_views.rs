@@ -1,6 +1,6 @@
-//! Writes through views (<https://www.postgresql.org/docs/15/sql-createview.html#SQL-CREATEVIEW-UPDATABLE-VIEWS>).
-//! The target's relation has the table's columns and then the view's, of which only the latter are in scope. Once a
-//! clause is bound, each column of the view gives way to its expression over the table.
+//! Writes through views (<https://www.postgresql.org/docs/15/sql-createview.html#SQL-CREATEVIEW-UPDATABLE-VIEWS>). The
+//! target's relation has the table's columns and then the view's, of which only the latter are in scope. Once a clause
+//! is bound, each column of the view is replaced by its expression over the table.
 
 use std::sync::Arc;
 

@@ -78,7 +78,7 @@ impl Binder<'_> {
         if base.window_frame.is_some() && spec.window_frame.is_some() {
             return Err(refused(format!("cannot copy window \"{name}\" because it has a frame clause")));
         }
-        // An exclusion stays behind the keys.
+        // An exclusion stays after the keys.
         let [first, second] = if has_order(spec) { [spec, &base] } else { [&base, spec] };
         let order_by = [first.order_by.as_slice(), &second.order_by].concat();
         Ok(WindowSpec { order_by, window_frame: spec.window_frame.clone().or(base.window_frame), ..base })

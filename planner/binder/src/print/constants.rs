@@ -39,7 +39,7 @@ pub fn time_constants(query: &Query) -> Vec<(Place, String)> {
     found
 }
 
-/// The places and the texts of the literals that name a relation. Only the plan looks these names up.
+/// The positions and values of the literals that name a relation. Only the plan looks these names up.
 #[must_use]
 pub fn relation_constants(query: &Query) -> Vec<(Place, String)> {
     let mut found = Vec::new();

@@ -1,5 +1,5 @@
-//! Prints an expression over a table's row as PostgreSQL's `pg_get_expr` does. Migration tools compare these texts with
-//! their models, and take them apart with patterns.
+//! Prints an expression over a table's row as PostgreSQL's `pg_get_expr` does. Migration tools compare the output with
+//! their models, and parse it with patterns.
 
 use datafusion::common::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
@@ -90,7 +90,7 @@ impl Describer<'_> {
 
     fn cast(&self, inner: &Expr, cast: &Expr) -> Option<String> {
         match &inner.node {
-            // The binder reads a literal before it applies a typmod, and leaves some literals as texts for the plan.
+            // The binder reads a literal before it applies a typmod, and leaves some literals as strings for the plan.
             Node::Constant(scalar) if inner.of == cast.of || (inner.of == Type::Text && inner.place.is_none()) => {
                 let text = if scalar.is_null() { "NULL".to_owned() } else { quoted(&text_of(scalar, inner)?) };
                 Some(format!("{text}::{}", type_name(cast)?))
@@ -197,7 +197,7 @@ fn binds_tighter(value: &Expr, parent: &Expr) -> bool {
     let is_listed = |of: &Expr| matches!(&of.node, Node::Not(inner) if matches!(inner.node, Node::In(_)));
     let is_logical = matches!(parent.node, Node::And(_) | Node::Or(_) | Node::Not(_)) && !is_listed(parent);
     match &value.node {
-        // A conversion by way of a text is no call, and counts as its operand.
+        // A conversion through text is not a call, and counts as its operand.
         Node::Cast(inner, _) if [inner.of.category(), value.of.category()].contains(&Category::String) => {
             !has_operator(inner)
         }

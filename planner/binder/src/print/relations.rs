@@ -83,7 +83,7 @@ impl<'a> Printer<'a> {
         columns.get(position).map_or_else(|| UNPRINTABLE.to_owned(), |name| path(alias, name))
     }
 
-    /// The name of a record's field. That of a relation's row is one of its columns.
+    /// The name of a record's field. For a relation's row, the column's name.
     pub(super) fn field(&mut self, record: &Record, position: usize) -> String {
         let name = &record.fields[position].name;
         self.used.extend(record.name.clone().map(|relation| (relation, name.clone())));

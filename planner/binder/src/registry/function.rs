@@ -65,7 +65,7 @@ pub enum Volatility {
     /// The result depends on the session or the statement.
     Stable,
     Volatile,
-    /// The call changes something, so it must run although nobody reads its result.
+    /// The call has side effects, so it must run even if its result is unused.
     Effects,
 }
 
@@ -265,8 +265,8 @@ impl Function {
         self.schema.is_none() && matches!(self.implementation, Implementation::Routine(_))
     }
 
-    /// Whether an aggregate calls this step for no row with a NULL. Of the built-in functions, those that build arrays
-    /// or take any type see NULLs.
+    /// Whether an aggregate skips this step for rows with a NULL. Built-in functions see NULLs if they build arrays or
+    /// take any type.
     #[must_use]
     pub fn skips_nulls(&self) -> bool {
         let sees_nulls = |parameter: &Parameter| matches!(parameter.of, Pattern::CompatibleArray | Pattern::Any);
@@ -291,7 +291,7 @@ impl Function {
     }
 }
 
-/// A routine is described anew for each call, so functions are equal by their signatures.
+/// A routine is described again for each call, so functions are equal by their signatures.
 impl PartialEq for Function {
     fn eq(&self, other: &Self) -> bool {
         let patterns = |function: &Self| {

@@ -1,5 +1,5 @@
 //! Binds the statements of `statements.txt`. The indented lines after each are its bound tree, or its error.
-//! `UPDATE_ANSWERS=1 cargo test --test bound_statements` writes them anew.
+//! `UPDATE_ANSWERS=1 cargo test --test bound_statements` rewrites them.
 
 mod catalog;
 mod outline;

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_tell_what_is_done() {
+    fn function_names_determine_the_action() {
         let mode = |is_shared, of_transaction| Mode { is_shared, of_transaction };
         assert_eq!(Action::parse("pg_advisory_lock"), Some(Action::Lock(mode(false, false))));
         assert_eq!(Action::parse("pg_advisory_xact_lock_shared"), Some(Action::Lock(mode(true, true))));

@@ -62,7 +62,7 @@ pub fn to_text(argument: Expr, sql_type: SqlType, format: &Arc<Format>) -> Expr 
     function(Direction::ToText, sql_type, format, argument)
 }
 
-/// Whether a function reads texts as times.
+/// Whether a function reads strings as times.
 pub fn reads_times(function: &ScalarUDF) -> bool {
     function.inner().downcast_ref::<Convert>().is_some_and(|convert| !convert.is_lasting())
 }
@@ -73,7 +73,7 @@ pub fn constant(text: &str, sql_type: &SqlType, format: &Format) -> Result<Scala
     ScalarValue::try_from_array(&array, 0)
 }
 
-/// Casts a value. Texts, numerics and the types that Arrow cannot tell are cast by their texts, all others by Arrow.
+/// Casts a value. Strings, numerics and types that Arrow cannot tell apart are cast through text, all others by Arrow.
 pub fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &Format) -> Result<ScalarValue> {
     let (value, given) = match without_type(value) {
         Some((value, given)) if given == *wanted => return Ok(value),
@@ -173,7 +173,7 @@ impl Convert {
     }
 }
 
-/// Texts such as `now` and `today` mean another value of these types in each statement.
+/// Strings such as `now` and `today` mean another value of these types in each statement.
 fn is_time(sql_type: &SqlType) -> bool {
     match sql_type {
         SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date | SqlType::Time => true,

@@ -96,7 +96,7 @@ struct FoldState {
 
 impl FoldState {
     fn append(&mut self, values: &ArrayRef) -> Result<()> {
-        let DataType::List(item) = &self.steps.state_type else { return internal_err!("the state is no array") };
+        let DataType::List(item) = &self.steps.state_type else { return internal_err!("state is not an array") };
         let lists = self.state.as_list::<i32>();
         let known = if lists.is_null(0) { new_empty_array(item.data_type()) } else { lists.value(0) };
         let all = concat(&[&known, &cast(values, item.data_type())?])?;

@@ -1,5 +1,5 @@
 //! Functions over window frames that DataFusion lacks: those with EXCLUDE or computed offsets, and `nth_value` with a
-//! position that differs by row. Each frame is aggregated anew, as PostgreSQL does with an exclusion.
+//! position that differs by row. Each frame is recomputed, as PostgreSQL does with an exclusion.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_xml() {
+    fn times_use_the_xsd_format() {
         assert_eq!(xml_time("2024-01-02 03:04:05.6+01"), "2024-01-02T03:04:05.6+01:00");
         assert_eq!(xml_time("2024-01-02 03:04:05-05:30"), "2024-01-02T03:04:05-05:30");
         assert_eq!(xml_time("0044-03-15 00:00:00 BC"), "0044-03-15T00:00:00 BC");

@@ -35,7 +35,7 @@ impl ScalarUDFImpl for LikeEscape {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [pattern, escape] = args.args.as_slice() else { return internal_err!("{LIKE_ESCAPE} takes two texts") };
+        let [pattern, escape] = args.args.as_slice() else { return internal_err!("{LIKE_ESCAPE} takes two strings") };
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let rows = if whole { 1 } else { args.number_rows };
         let (patterns, escapes) = (pattern.to_array(rows)?, escape.to_array(rows)?);

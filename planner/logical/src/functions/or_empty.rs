@@ -35,25 +35,25 @@ impl ScalarUDFImpl for OrEmpty {
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         match types {
             [list] => Ok(list.clone()),
-            _ => internal_err!("an array is wanted"),
+            _ => internal_err!("expected an array"),
         }
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
         match args.arg_fields {
             [field] => Ok(Arc::new(field.as_ref().clone().with_nullable(true))),
-            _ => internal_err!("an array is wanted"),
+            _ => internal_err!("expected an array"),
         }
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [array] = args.args.as_slice() else { return internal_err!("an array is wanted") };
+        let [array] = args.args.as_slice() else { return internal_err!("expected an array") };
         let array = array.to_array(args.number_rows)?;
-        let Some(lists) = array.as_list_opt::<i32>() else { return internal_err!("an array is wanted") };
+        let Some(lists) = array.as_list_opt::<i32>() else { return internal_err!("expected an array") };
         if lists.null_count() == 0 {
             return Ok(ColumnarValue::Array(array));
         }
-        let DataType::List(item) = lists.data_type() else { return internal_err!("an array is wanted") };
+        let DataType::List(item) = lists.data_type() else { return internal_err!("expected an array") };
         let lengths = lists.iter().map(|elements| elements.map_or(0, |elements| elements.len()));
         let offsets = OffsetBuffer::from_lengths(lengths);
         Ok(ColumnarValue::Array(Arc::new(ListArray::try_new(Arc::clone(item), offsets, elements_of(lists)?, None)?)))

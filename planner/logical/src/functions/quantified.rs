@@ -1,5 +1,5 @@
 //! `value op ANY (array)` and `value op ALL (array)`. If the array is constant, `= ANY` and `<> ALL` become IN and NOT
-//! IN. Those can run on shards, and chunks are pruned by them.
+//! IN. These forms can run on shards and prune chunks.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ impl ScalarUDFImpl for Quantified {
 
 impl Quantified {
     fn compare(&self, values: &ArrayRef, arrays: &ArrayRef) -> Result<BooleanArray> {
-        let Some(lists) = arrays.as_list_opt::<i32>() else { return internal_err!("{} wants an array", self.name()) };
+        let Some(lists) = arrays.as_list_opt::<i32>() else { return internal_err!("{} needs an array", self.name()) };
         let elements = lists.values();
         let compare = make_comparator(values, elements, SortOptions::default())?;
         let of_row = |row: usize| -> Option<bool> {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn nulls_make_unknown_what_they_could_decide() {
+    fn nulls_follow_three_valued_logic() {
         let some: &[Option<i32>] = &[Some(1), None, Some(3)];
         check(Some(3), "=", false, Some(some), Some(true));
         check(Some(2), "=", false, Some(some), None);

@@ -35,7 +35,7 @@ pub(crate) fn record_out() -> ScalarUDF {
     function(Kind::Write, DataType::Utf8)
 }
 
-/// `(text, count)`: the array of the texts of a record's fields.
+/// `(text, count)`: a record's fields as an array of strings.
 pub(crate) fn record_in() -> ScalarUDF {
     function(Kind::Read, DataType::new_list(DataType::Utf8, true))
 }
@@ -117,7 +117,7 @@ impl ScalarUDFImpl for Records {
         let result = match (&self.kind, &self.result) {
             _ if rows == 0 => new_null_array(&self.result, 0),
             (Kind::Row, DataType::Struct(fields)) => records(fields, &columns)?,
-            (Kind::Row, other) => return internal_err!("{other} is no record"),
+            (Kind::Row, other) => return internal_err!("{other} is not a record"),
             (Kind::Field, of) => field(&columns[0], number(&columns[1])?, of)?,
             (Kind::Write, _) => write(&columns)?,
             (Kind::Read, _) => read(&columns[0], number(&columns[1])?)?,
@@ -135,7 +135,7 @@ impl ScalarUDFImpl for Records {
 fn number(constants: &ArrayRef) -> Result<usize> {
     match ScalarValue::try_from_array(constants, 0)? {
         ScalarValue::UInt64(Some(number)) => Ok(number as usize),
-        other => internal_err!("{other} is no number of fields"),
+        other => internal_err!("{other} is not a field count"),
     }
 }
 

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn days_are_those_of_the_clocks() {
+    fn day_steps_follow_local_time() {
         let zone = TimeZone::parse("Europe/Berlin");
         let interval = IntervalMonthDayNano::new(0, 1, 0);
         // Noon of March 30, 2024 in Berlin, and two days later. Daylight saving time begins between them.

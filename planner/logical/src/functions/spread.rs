@@ -12,7 +12,7 @@ use meridian_hyperfunctions::string_budget::check_spread;
 /// Size from which a constant is checked against the number of its rows.
 const LONG_BYTES: usize = 64 << 10;
 
-/// Marks a long constant in a query's column. DataFusion copies it for every row of a batch. So it is refused if the
+/// Marks a long constant in a query's column. DataFusion copies it for every row of a batch. So it is rejected if the
 /// copies would need more memory than there is.
 pub(crate) fn spread(column: Expr) -> Expr {
     match column {

@@ -6,7 +6,7 @@ use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Distinct, Expr, LogicalPlan, Operator};
 use meridian_fragment::TreeWalk;
 
-/// Values that a column is compared with. Of several, the narrowest counts.
+/// Values that a column is compared with. The tightest bound applies.
 #[derive(Default)]
 pub(crate) struct Bounds {
     /// Each value with whether the bound is one unit of time after it.

@@ -11,7 +11,7 @@ use meridian_fragment::gap_fill::{Filled, Filling};
 /// Adds a row for each bucket that a group does not have.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct GapFill {
-    /// The rows of an aggregate, followed by what the filled columns need.
+    /// The rows of an aggregate, followed by the filled columns' inputs.
     rows: Arc<LogicalPlan>,
     /// One row with the bounds, and with values that are the same for all groups.
     settings: Arc<LogicalPlan>,

@@ -372,7 +372,7 @@ impl Lowering<'_> {
         Ok(Clauses { is_distinct: false, distinct_key: Some(key), ..clauses })
     }
 
-    /// An array is kept as bytes, since DataFusion charges each value that it keeps with the whole batch.
+    /// An array is stored as bytes, since DataFusion charges each value that it keeps with the whole batch.
     fn distinct_key(&mut self, value: Value, of: &Type) -> Result<Value> {
         let key = self.key(value, of, Use::Hash)?;
         if of.element().is_some() { self.bytes_of(key) } else { Ok(key) }

@@ -1,4 +1,4 @@
-//! Calls of functions and operators. That of a function that returns a set gives the set as arrays.
+//! Calls of functions and operators. A set-returning function gives its set as arrays.
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
@@ -21,7 +21,7 @@ use super::verbatim::BUILT;
 use super::wire_types::oid_of;
 use super::{Frame, Lowering, Result, Value, lost};
 
-/// Most digits behind the point for which a rounded decimal stays a decimal.
+/// Most digits after the point for which a rounded decimal stays a decimal.
 const SCALE_MAX: i32 = 18;
 
 impl Lowering<'_> {
@@ -163,7 +163,7 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    /// Routines hold enums and OIDs as their texts.
+    /// Routines hold enums and OIDs in text form.
     fn routine(&mut self, call: &Call, values: Vec<Value>, result: &Type) -> Result<Value> {
         let held = |(value, argument): (Value, &tree::Expr)| {
             let of = argument.of.held_by_routines();

@@ -64,7 +64,7 @@ impl Lowering<'_> {
                 return self.cast(number, Typed::plain(&Numeric), to);
             }
             (other, _) if *other == Unknown || value.data_type == DataType::Utf8 => return self.input(value, to),
-            // Its input function refuses a wrong length with a user's error, which Arrow does not.
+            // Its input function rejects a wrong length with a user's error, which Arrow does not.
             (Type::Bytea, Type::Uuid) => {
                 let digits = self.kernel("encode", vec![value, Value::constant("hex")])?;
                 return self.input(digits, to);
@@ -160,7 +160,7 @@ impl Lowering<'_> {
     }
 }
 
-/// Whether a number, on its way to the type `to`, is the same for all rows.
+/// Whether a number, when cast to the type `to`, is the same for all rows.
 pub(super) fn is_constant_number(value: &tree::Expr, to: &Type) -> bool {
     let needs_row = |part: &tree::Expr| {
         part.level().is_some()

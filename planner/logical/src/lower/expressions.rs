@@ -41,7 +41,7 @@ impl Lowering<'_> {
             Node::Constant(_)
                 if self.statement.generic.is_some() && *expr.of.innermost() == Type::Packed(Packed::Timetz) =>
             {
-                Err(SqlError::unsupported("a plan with a constant of type timetz is not kept"))
+                Err(SqlError::unsupported("a plan with a constant of type timetz is not cached"))
             }
             Node::Constant(value) => {
                 self.infinite_times.note_constant(value);

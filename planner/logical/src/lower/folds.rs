@@ -38,7 +38,7 @@ impl Lowering<'_> {
         }
     }
 
-    /// A summary. One of values of any type keeps their texts.
+    /// A summary. Values of any type are stored as text.
     pub(super) fn summary(
         &mut self,
         sink: &mut Sink,

@@ -186,7 +186,7 @@ impl Lowering<'_> {
         rows
     }
 
-    /// The rows of a query in FROM, with the types of `columns`. Its calls with effects run even if nobody reads them.
+    /// The rows of a query in FROM, with the types of `columns`. Its calls with effects run even if unused.
     pub(super) fn derived(&mut self, query: &Query, columns: &[Field]) -> Result<Rows> {
         let Rows { plan, columns: values } = self.apart(|lowering| lowering.query(query))?;
         let sorts_by_effects =

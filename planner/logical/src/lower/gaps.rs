@@ -115,7 +115,7 @@ impl Lowering<'_> {
         keys: &[[Value; 2]],
     ) -> Result<LogicalPlan> {
         if self.statement.generic.is_some() {
-            return Err(SqlError::unsupported("a plan that fills gaps is not kept"));
+            return Err(SqlError::unsupported("a plan that fills gaps is not cached"));
         }
         let schema = Arc::clone(rows.schema());
         let place = |value: &Value| value.expr.try_as_col().and_then(|column| schema.maybe_index_of_column(column));
@@ -261,7 +261,7 @@ fn fills_of(query: &Query) -> Result<Vec<&tree::Expr>> {
     Ok(fills)
 }
 
-/// Refuses a record whose types do not fit. Integers and floats may have any width.
+/// Rejects a record whose types do not fit. Integers and floats may have any width.
 fn check_record(record: &Type, time: &Type, value: &Type) -> Result<()> {
     let fields = if let Type::Record(record) = record { record.fields.as_slice() } else { &[] };
     if fields.len() != 2 {

@@ -1,4 +1,4 @@
-//! GROUP BY with its grouping sets and HAVING, and DISTINCT. Of equal values with other bytes, a group shows one.
+//! GROUP BY with its grouping sets and HAVING, and DISTINCT. If equal values differ in bytes, a group shows one.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

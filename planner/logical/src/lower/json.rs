@@ -45,7 +45,7 @@ impl Lowering<'_> {
         }
     }
 
-    /// `jsonb_build_array`, or `jsonb_build_object`, whose keys are texts.
+    /// `jsonb_build_array`, or `jsonb_build_object`, whose keys are strings.
     pub(super) fn build_json(
         &mut self,
         values: Vec<Value>,

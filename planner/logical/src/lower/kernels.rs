@@ -24,7 +24,7 @@ impl Lowering<'_> {
             // The others know their statement, or may return its start.
             let lasting =
                 shared.filter(|kernel| kernel.signature().volatility != Volatility::Stable && !session::is_known(name));
-            return lasting.ok_or_else(|| SqlError::unsupported(format!("a plan with {name} is not kept")));
+            return lasting.ok_or_else(|| SqlError::unsupported(format!("a plan with {name} is not cached")));
         }
         let own = session::find(name, environment).or(shared).or_else(|| advisory::find(name, environment));
         own.or_else(|| self.catalog().function(name, environment)).ok_or_else(|| lost(name))
@@ -42,7 +42,7 @@ impl Lowering<'_> {
             return Ok(Value::new(generic.clock(clock), clock.data_type()));
         }
         self.has_seed |= name == "setseed";
-        // Only the gateway has a session's seed. A kept plan would serve sessions with and without one.
+        // Only the gateway has a session's seed. A cached plan would serve sessions with and without one.
         let needs_session = || {
             self.has_seed || self.statement.generic.is_some() || self.statement.environment.settings().random.is_some()
         };
@@ -104,7 +104,7 @@ impl Lowering<'_> {
     }
 }
 
-/// The type that a kernel returns for arguments of the binder; `None` if it refuses them.
+/// The type that a kernel returns for arguments of the binder; `None` if it rejects them.
 pub(crate) fn derive(statement: Statement<'_>, name: &str, kind: Kind, arguments: &[tree::Expr]) -> Option<Type> {
     let mut lowering = Lowering::new(statement);
     let mut sample = |argument: &tree::Expr| match &argument.node {

@@ -1,8 +1,8 @@
 //! Lazy plans, for a statement whose ordinary plan has failed on a value. They evaluate a partial function as late as
 //! PostgreSQL does. Their subqueries are in `subplans`, and the columns of their views in `pull_up`.
 //!
-//! A statement with side effects may be unable to run twice, and gets a cautious plan at once. That plan is lazy
-//! only around partial functions. One that is known to run only once also is around values that may overflow.
+//! A statement with side effects may be unable to run twice, and gets a cautious plan at once. That plan is lazy only
+//! around partial functions. If known to run only once, it is also lazy around values that may overflow.
 
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::TreeNodeRecursion;

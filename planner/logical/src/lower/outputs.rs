@@ -115,7 +115,7 @@ impl Lowering<'_> {
         self.unpacked(packed, to).and_then(|checked| self.packed(checked, to))
     }
 
-    /// Values that only the catalog or a plan can format leave the plan as texts.
+    /// Values that only the catalog or a plan can format leave the plan as strings.
     pub(super) fn written_out(&mut self, value: Value, field: &Field) -> Result<(Value, OutputColumn)> {
         let is_written = |of: &Type| match of {
             Type::Catalog(of) => of.is_written_out(),

@@ -50,7 +50,7 @@ impl Lowering<'_> {
         let mut operands: Vec<&Column> = pulled.iter().flat_map(|at| list.expr[*at].column_refs()).collect();
         operands.sort();
         operands.dedup();
-        // The optimizer drops the columns that nobody reads any more.
+        // The optimizer drops the columns that are now unused.
         let added = operands.iter().map(|column| (column.name.as_str(), Expr::Column((*column).clone())));
         let mut items = list.expr.clone();
         for (label, expr) in added.chain([("row", Value::constant(true).expr)]) {

@@ -104,7 +104,7 @@ impl Lowering<'_> {
         })
     }
 
-    /// A field that is too long is refused, where a cast would cut it.
+    /// A field that is too long is rejected, where a cast would cut it.
     pub(super) fn read_field(&mut self, text: Value, to: Typed<'_>) -> Result<Value> {
         let is_limited = matches!(to.typmod, Some(Typmod::Length(_)));
         let text = if is_limited { self.checked_as(text, to.of.sql_type(to.typmod)) } else { text };

@@ -21,7 +21,7 @@ use crate::functions::series_list::series_list;
 const STEPS_MAX: usize = 16;
 
 impl Lowering<'_> {
-    /// Expands the sets that these expressions need. Those of one step go side by side, after those of their arguments.
+    /// Expands the sets that these expressions need. Sets of one step are zipped, after the sets in their arguments.
     pub(super) fn expand_sets<'e>(
         &mut self,
         mut plan: LogicalPlan,

@@ -49,7 +49,7 @@ impl Lowering<'_> {
         text
     }
 
-    /// The texts of an array's elements.
+    /// An array's elements in text form.
     pub(super) fn outputs(&mut self, array: Value, from: Typed<'_>) -> Result<Value> {
         match from.element() {
             Some(element) if element.element().is_some() && !matches!(element.of, Type::Catalog(_)) => {

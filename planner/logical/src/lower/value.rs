@@ -1,4 +1,4 @@
-//! An expression of a plan with its Arrow type, which DataFusion would compute anew from all operands each time.
+//! An expression of a plan with its Arrow type, which DataFusion would recompute from all operands each time.
 
 use std::sync::Arc;
 
@@ -132,7 +132,7 @@ impl<'a> From<&'a types::Field> for Typed<'a> {
     }
 }
 
-/// A CASE that takes over the branches of a CASE in its ELSE, since DataFusion pays dearly for each level.
+/// A CASE that takes over the branches of a CASE in its ELSE, since each level is costly in DataFusion.
 pub(super) fn flat_case(
     operand: Option<Box<Expr>>,
     mut branches: Vec<(Box<Expr>, Box<Expr>)>,

@@ -86,7 +86,7 @@ impl OptimizerRule for IdleLaterals {
     }
 
     fn rewrite(&self, plan: LogicalPlan, _config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        // The walk also visits the subqueries of expressions, which have this mark too, but are nobody's input.
+        // The walk also visits the subqueries of expressions, which have this marker too, but are not inputs.
         if !plan.inputs().into_iter().any(|input| matches!(input, LogicalPlan::Subquery(_))) {
             return Ok(Transformed::no(plan));
         }
@@ -435,7 +435,7 @@ fn subqueries_last(plan: LogicalPlan) -> Result<LogicalPlan> {
     filtered(filtered(Arc::unwrap_or_clone(filter.input), early)?, late)
 }
 
-/// Removes the mark of LATERAL from a subquery that names no outer column. DataFusion would leave it in the plan.
+/// Removes the LATERAL marker from a subquery that names no outer column. DataFusion would leave it in the plan.
 fn without_idle_lateral(plan: LogicalPlan) -> Result<LogicalPlan> {
     match plan {
         LogicalPlan::Subquery(lateral) if outer_columns(&lateral.subquery)?.is_empty() => {

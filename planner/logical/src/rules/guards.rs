@@ -14,9 +14,9 @@
 //! left OR right   ->  CASE left WHEN true THEN true WHEN false THEN right ELSE right OR NULL END
 //! ```
 //!
-//! Conditions of one filter come from several places of a query. Those that cannot fail are moved to the front. There
-//! they stay outside of any CASE, so that bounds on columns are recognized. A NULL excludes a row as false
-//! does, so the guards between the conditions of a filter or a join test for IS TRUE.
+//! Conditions of one filter come from several places of a query. Infallible conditions are moved to the front. There
+//! they stay outside of any CASE, so that bounds on columns are recognized. A NULL excludes a row as false does, so the
+//! guards between the conditions of a filter or a join test for IS TRUE.
 
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_fail_is_asked_for_open_rows_only() {
+    fn fallible_conditions_run_only_on_undecided_rows() {
         let safe = || col("b").not_eq(lit(0));
         let risky = || (col("a") / col("b")).gt(lit(1));
         check(safe().and(col("a").gt(lit(5))), "b != Int32(0) AND a > Int32(5)");
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_another_thing_each_time_is_asked_for_once() {
+    fn volatile_conditions_are_evaluated_once() {
         let random = datafusion::functions::math::expr_fn::random().lt(lit(0.5));
         let risky = (col("a") / col("b")).gt(lit(1));
         check(

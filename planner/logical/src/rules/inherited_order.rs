@@ -15,7 +15,7 @@ use meridian_planner_syntax::output_names::HIDDEN;
 
 use super::barrier::SecurityBarrier;
 
-/// Unsorted rows, with the columns of their order behind their own.
+/// Unsorted rows, with the columns of their order after their own.
 pub(crate) struct KeyedRows {
     pub plan: LogicalPlan,
     pub order: Vec<SortExpr>,

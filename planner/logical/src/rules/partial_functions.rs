@@ -87,11 +87,11 @@ fn is_partial_itself(expr: &Expr, varies: fn(&Expr) -> bool) -> bool {
     }
 }
 
-/// The arguments for whose values a call may fail. Those are all of them, unless more is known of the kernel.
+/// The arguments whose values can make a call fail: all, unless more is known of the kernel.
 fn checked_arguments(call: &ScalarFunction) -> &[Expr] {
     let is_among = |kernels: &str| kernels.split(' ').any(|kernel| kernel == call.name());
     let kernel = call.func.inner();
-    // A cast between numbers by way of their digits reads no user's text.
+    // A cast between numbers through their digits reads no user's text.
     let is_renumbering = kernel.is::<Convert>() && call.args.iter().any(is_conversion);
     match call.args.as_slice() {
         _ if kernel.downcast_ref::<Closure>().is_some_and(|closure| !closure.is_partial) => &[],

@@ -41,7 +41,7 @@ fn rewrite_plan(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 
 fn rewrite(expr: Expr) -> Result<Transformed<Expr>> {
     match expr {
-        // A subquery with several columns is refused later, with its own error.
+        // A subquery with several columns is rejected later, with its own error.
         Expr::ScalarSubquery(subquery)
             if subquery.subquery.schema().fields().len() == 1 && !has_one_row(&subquery.subquery) =>
         {

@@ -1,5 +1,5 @@
-//! DataFusion takes a `timestamp` and a `timestamptz` with the same digits for one constant. Its rules that merge
-//! equal expressions must skip a plan with such twins.
+//! DataFusion takes a `timestamp` and a `timestamptz` with the same digits for one constant. Its rules that merge equal
+//! expressions must skip a plan with such a pair.
 
 use std::collections::HashMap;
 use std::sync::Arc;

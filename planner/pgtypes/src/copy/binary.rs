@@ -11,7 +11,7 @@ use crate::error::ValueError;
 pub(super) const SIGNATURE: &[u8; 11] = b"PGCOPY\n\xff\r\n\0";
 /// Flag for rows that begin with an OID. PostgreSQL 12 removed them.
 const FLAG_OIDS: i32 = 1 << 16;
-/// Flags that a reader must refuse if it does not know them.
+/// Flags that a reader must reject if it does not know them.
 const FLAGS_CRITICAL: i32 = !0xffff;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

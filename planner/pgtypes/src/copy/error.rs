@@ -11,9 +11,9 @@ pub struct CopyError {
     pub detail: Option<String>,
     pub hint: Option<String>,
     pub line: u64,
-    /// The column whose value was refused.
+    /// The column whose value was rejected.
     pub column: Option<String>,
-    /// The refused value if there is a column, otherwise the whole line. `None` if it cannot be shown.
+    /// The rejected value if there is a column, otherwise the whole line. `None` if it cannot be shown.
     pub value: Option<String>,
     /// Whether the data is binary, and so is not shown.
     pub(crate) is_binary: bool,

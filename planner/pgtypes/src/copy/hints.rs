@@ -1,5 +1,5 @@
-//! Hints for refused COPY data, which guess what is wrong with the file. Spreadsheets and Windows write files that COPY
-//! reads only with other options, or not at all. The error messages themselves are PostgreSQL's.
+//! Hints for rejected COPY data, which guess what is wrong with the file. Spreadsheets and Windows write files that
+//! COPY reads only with other options, or not at all. The error messages themselves are PostgreSQL's.
 
 use meridian_proto::sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
 
@@ -13,7 +13,7 @@ const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// Usual separators, with their form in an option.
 const SEPARATORS: [(char, &str); 4] = [(';', "';'"), ('\t', "E'\\t'"), ('|', "'|'"), (',', "','")];
 
-/// Adds a hint to an error without one. `line`: the refused line without its newline.
+/// Adds a hint to an error without one. `line`: the rejected line without its newline.
 #[cold]
 pub(super) fn explain(error: &mut CopyError, line: &[u8], options: &CopyOptions, rows: &Rows) {
     if error.hint.is_some() {
@@ -71,7 +71,7 @@ fn of_text(error: &CopyError, line: &str, options: &CopyOptions, rows: &Rows) ->
     }
     if found == wanted + 1 && text.ends_with(char::from(options.delimiter)) {
         let separator = char::from(options.delimiter);
-        return Some(format!("The line ends with a separator (\"{separator}\"), behind which one more field begins."));
+        return Some(format!("The line ends with a separator (\"{separator}\"), after which one more field begins."));
     }
     if names_columns(text, options, rows) {
         return Some(match error.line {
@@ -79,7 +79,7 @@ fn of_text(error: &CopyError, line: &str, options: &CopyOptions, rows: &Rows) ->
                 "The first line names the columns. Add the option HEADER.".to_owned()
             }
             1 => return of_mark(unmarked),
-            line => format!("Line {line} names the columns. Remove it and what stands above it."),
+            line => format!("Line {line} names the columns. Remove it and the lines above it."),
         });
     }
     if let (Some(column), Some("")) = (&error.column, error.value.as_deref()) {

@@ -123,7 +123,7 @@ impl CopyOptions {
         }
     }
 
-    /// Reads the options after WITH, whose names are in lower case. Refuses options that contradict each other.
+    /// Reads the options after WITH, whose names are in lower case. Rejects options that contradict each other.
     pub fn try_new(list: &[(String, CopyOptionValue)], direction: CopyDirection) -> Result<Self, ValueError> {
         let given = Given::read(list)?;
         let mut options = Self::of_format(given.format.unwrap_or_default());

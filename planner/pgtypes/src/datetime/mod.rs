@@ -32,7 +32,7 @@ use meridian_proto::sqlstate::{
 
 use crate::error::{ValueError, lossy};
 
-/// Why a literal is refused. With the type and the literal it becomes a [`ValueError`].
+/// Why a literal is rejected. With the type and the literal it becomes a [`ValueError`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     Syntax,

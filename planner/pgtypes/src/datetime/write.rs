@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_after_one_another_are_written_as_each_by_itself() {
+    fn cached_and_uncached_times_agree() {
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         for name in ["UTC", "Europe/Berlin", "Asia/Kolkata", "America/St_Johns"] {
             let zone = TimeZone::parse(name).unwrap();

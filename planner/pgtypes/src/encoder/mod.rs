@@ -88,7 +88,7 @@ pub(crate) enum Column {
     /// The fields of records, each with the OID of its type.
     Record {
         fields: Vec<(Encoder, u32)>,
-        /// Whether texts lack the NULLs at their end.
+        /// Whether the text form omits trailing NULLs.
         is_short: bool,
     },
 }
@@ -103,7 +103,7 @@ impl Encoder {
         }
     }
 
-    /// Names another type as that of an array's elements. Enums and names are held as texts.
+    /// Names another type as that of an array's elements. Enums and names are held as text.
     #[must_use]
     pub fn with_element_oid(mut self, oid: Option<u32>) -> Self {
         if let (Column::Array { element_oid, .. }, Some(oid)) = (&mut self.column, oid) {

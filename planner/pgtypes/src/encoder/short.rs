@@ -17,9 +17,9 @@ const NULL: [u8; 4] = (-1_i32).to_be_bytes();
 const READY: usize = 1000;
 /// The precomputed fields: length and digits.
 static FIELDS: [[u8; 8]; READY] = fields();
-/// Number of texts that are compared at once.
+/// Number of strings that are compared at once.
 const SAME_AT_ONCE: usize = 32;
-/// Texts up to this length are copied as a chunk of this fixed size.
+/// Strings up to this length are copied as a chunk of this fixed size.
 const TEXT_CHUNK: usize = 16;
 
 const fn fields() -> [[u8; 8]; READY] {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn times_of_one_hour_are_fields_as_each_by_itself() {
+    fn hour_cache_does_not_change_fields() {
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         // Lord Howe changes its clocks by half an hour. Monrovia was 44:30 minutes behind UTC.
         for name in ["UTC", "America/St_Johns", "Australia/Lord_Howe", "Africa/Monrovia", "Europe/Amsterdam"] {

@@ -230,7 +230,7 @@ pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<
     if !(0..=1).contains(&flags) {
         return Err(ValueError::new(INVALID_BINARY_REPRESENTATION, "invalid array flags"));
     }
-    // The OIDs of users' types differ between databases. Names are held as texts.
+    // The OIDs of users' types differ between databases. Names are held as text.
     if oid != element_oid && oid < FIRST_OID && (oid, element_oid) != (NAME_OID, SqlType::Text.oid()) {
         let (found, expected) = (type_name(oid), type_name(element_oid));
         let message = format!(

@@ -1,5 +1,5 @@
-//! jsonb as text in PostgreSQL's normal form. Keys are ordered by length, then by bytes. Of equal keys the last one is
-//! kept. One space follows `,` and `:`. Numbers have no exponent and keep their digits.
+//! jsonb as text in PostgreSQL's normal form. Keys are ordered by length, then by bytes. The last duplicate key wins.
+//! One space follows `,` and `:`. Numbers have no exponent and keep their digits.
 //!
 //! A json has the same syntax. It is only checked, and keeps its text.
 

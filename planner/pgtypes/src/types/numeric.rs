@@ -1,7 +1,7 @@
 //! numeric. With precision and scale, a value is an `i128` in units of 10^-scale, and excess digits are rounded half
 //! away from zero. Without them, it is a byte string (`meridian_proto::numeric`).
 //!
-//! Older columns without limits have 22 digits before and 16 after the point. A value that does not fit is refused
+//! Older columns without limits have 22 digits before and 16 after the point. A value that does not fit is rejected
 //! there, since PostgreSQL would keep all its digits.
 
 use bytes::{BufMut, BytesMut};
@@ -199,7 +199,7 @@ fn unlimited_overflow() -> ValueError {
     let (_, scale) = NUMERIC_UNLIMITED;
     let whole = i32::from(NUMERIC_DIGITS_MAX) - i32::from(scale);
     ValueError::new(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
-        .with_detail(format!("A numeric without precision holds {whole} digits before and {scale} behind the point."))
+        .with_detail(format!("A numeric without precision holds {whole} digits before and {scale} after the point."))
 }
 
 /// Converts a value from one scale to that of a type, with PostgreSQL's rounding.

@@ -9,7 +9,7 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_TEXT_REPRESENTATION};
 use super::{is_space, trim};
 use crate::error::{ValueError, lossy};
 
-/// The flags of the binary form. Those of the upper bound are twice those of the lower one.
+/// The flags of the binary form. The upper bound's flags are twice the lower bound's.
 const EMPTY: u8 = 1;
 const INCLUDED: u8 = 2;
 const INFINITE: u8 = 8;
@@ -54,7 +54,7 @@ fn split(text: &[u8]) -> Result<Ends, &'static str> {
     }
 }
 
-/// A bound without its quotes and escapes, and the text from the mark that ends it.
+/// A bound without its quotes and escapes, and the text from its closing delimiter.
 pub(super) fn bound(mut rest: &[u8]) -> Result<(Option<Vec<u8>>, &[u8]), &'static str> {
     let (mut value, mut is_quoted) = (None::<Vec<u8>>, false);
     loop {
@@ -96,7 +96,7 @@ pub(crate) fn write(range: &Range, point: impl Fn(usize, &mut BytesMut), out: &m
     for (end, mark) in marks.into_iter().enumerate() {
         let mut text = BytesMut::new();
         point(end, &mut text);
-        // Of all characters that need quotes, the texts of our subtypes have only spaces.
+        // A space is the only character in our subtypes' text forms that needs quotes.
         let quote: &[u8] = if text.iter().copied().any(is_space) { b"\"" } else { b"" };
         out.put_slice(&[&[mark], quote, &text, quote].concat());
     }

@@ -36,7 +36,7 @@ fn split(input: &[u8], count: usize, may_be_short: bool) -> Result<Vec<Option<Ve
     }
 }
 
-/// A field, and the text from the mark that ends it.
+/// A field, and the text from its closing delimiter.
 fn field(mut rest: &[u8]) -> Result<(Option<Vec<u8>>, &[u8]), &'static str> {
     let (mut value, mut is_quoted) = (None::<Vec<u8>>, false);
     loop {

@@ -55,7 +55,7 @@ fn decimals_of_other_scales_are_brought_to_the_types() {
 }
 
 #[test]
-fn texts_of_every_layout_are_shown() {
+fn strings_of_every_layout_are_shown() {
     check(&SqlType::Text, LargeStringArray::from(vec![Some("a"), None]), &[Some("a"), None]);
     check(&SqlType::Text, StringViewArray::from(vec![Some("a"), None]), &[Some("a"), None]);
     check(&SqlType::Jsonb, StringViewArray::from(vec![Some("{}"), None]), &[Some("{}"), None]);

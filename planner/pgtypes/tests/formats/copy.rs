@@ -194,7 +194,7 @@ fn rows_are_one_message_each_and_the_binary_header_goes_with_the_first() {
 }
 
 #[test]
-fn options_that_do_not_fit_together_are_refused() {
+fn conflicting_options_are_rejected() {
     use CopyDirection::{In, Out};
     for (list, direction, sqlstate, message) in [
         ("format csv, delimiter 'ab'", In, "0A000", "COPY delimiter must be a single one-byte character"),
@@ -234,7 +234,7 @@ fn options_that_do_not_fit_together_are_refused() {
 }
 
 #[test]
-fn an_error_stays() {
+fn decoder_errors_are_sticky() {
     let columns = columns("a integer");
     let mut decoder = CopyDecoder::new(CopyOptions::default(), &columns, Format::default());
     decoder.push(b"1\n2\n").expect("numbers");

@@ -1,4 +1,4 @@
-//! Files that COPY refuses, and the hints that their users get.
+//! Files that COPY rejects, and the hints that their users get.
 
 use meridian_pgtypes::copy::{CopyDecoder, CopyFormat, CopyHeader, CopyOptions};
 use meridian_pgtypes::{Encoding, Format};
@@ -21,7 +21,7 @@ fn hint(data: &[u8]) -> String {
 }
 
 #[test]
-fn a_refused_line_names_its_probable_cause() {
+fn a_rejected_line_names_its_probable_cause() {
     assert_eq!(hint(b"1;Z\xc3\xbcrich\n"), "The fields seem to be separated by ';'. Add the option DELIMITER ';'.");
     assert_eq!(hint(b"1\t\"a,b\"\n"), "The fields seem to be separated by a tab. Add the option DELIMITER E'\\t'.");
     let text = hint_with(CopyOptions::default(), b"1,a\n");
@@ -31,13 +31,13 @@ fn a_refused_line_names_its_probable_cause() {
     assert_eq!(hint(b"ID,Name\n1,a\n"), "The first line names the columns. Add the option HEADER.");
     assert_eq!(hint(b"\xef\xbb\xbfid,name\n"), "The first line names the columns. Add the option HEADER.");
     assert!(hint(b"\xef\xbb\xbf1,a\n").starts_with("The data begins with a byte-order mark"));
-    assert_eq!(hint(b"1,a\nid,name\n"), "Line 2 names the columns. Remove it and what stands above it.");
+    assert_eq!(hint(b"1,a\nid,name\n"), "Line 2 names the columns. Remove it and the lines above it.");
     assert_eq!(hint(b"\"\",a\n"), "An empty value in quotes is not NULL. Add the option FORCE_NULL (\"id\").");
     assert_eq!(hint(b"1,a\nx,b\n"), "");
 }
 
 #[test]
-fn bytes_that_are_no_text_name_their_encoding() {
+fn invalid_bytes_get_an_encoding_hint() {
     assert!(hint(b"1,Z\xfcrich\n").ends_with("ENCODING 'WIN1252'."));
     assert!(hint(b"\xff\xfe1\0,\0a\0\n\0").starts_with("UTF-16 cannot be read."));
     assert!(hint(b"1\0,\0a\0\n\0").starts_with("UTF-16 cannot be read."));
@@ -62,7 +62,7 @@ fn data_in_a_code_page_is_read() {
 }
 
 #[test]
-fn a_row_without_end_is_refused_at_its_limit() {
+fn a_row_without_end_is_rejected_at_its_limit() {
     let columns = [("name".to_owned(), SqlType::Text)];
     let mut decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Csv), &columns, Format::default());
     decoder.push(b"a\n\"").expect("a quote");

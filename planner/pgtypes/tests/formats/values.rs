@@ -62,7 +62,7 @@ fn values_are_read_and_printed_as_postgresql_does() {
 }
 
 #[test]
-fn an_array_that_does_not_start_at_1_is_refused() {
+fn an_array_that_does_not_start_at_1_is_rejected() {
     let integers = SqlType::parse("integer[]").expect("type");
     let refused = from_text(&integers, b"[2:3]={1,2}", &Format::default()).expect_err("text");
     assert_eq!(refused.sqlstate, "0A000");
@@ -79,7 +79,7 @@ fn printed(sql_type: &SqlType, literal: &str, format: &Format) -> String {
 }
 
 #[test]
-fn an_older_numeric_without_limits_shows_no_zeros_at_its_end_and_refuses_what_it_cannot_hold() {
+fn legacy_numeric_trims_zeros_and_rejects_excess_digits() {
     let (format, older) = (Format::default(), SqlType::Numeric(Some(NUMERIC_UNLIMITED)));
     for (literal, expected) in [
         ("1.50", "1.5"),
@@ -104,7 +104,7 @@ fn an_older_numeric_without_limits_shows_no_zeros_at_its_end_and_refuses_what_it
 }
 
 #[test]
-fn a_numeric_without_limits_holds_what_was_written() {
+fn unconstrained_numeric_keeps_all_digits() {
     let format = Format::default();
     for (literal, expected) in [
         ("1.50", "1.50"),
@@ -154,7 +154,7 @@ fn bytea_is_also_printed_in_escapes() {
 }
 
 #[test]
-fn now_and_its_neighbours_are_those_of_the_transaction() {
+fn relative_times_use_the_transaction_start() {
     let time_zone = TimeZone::parse("Asia/Tokyo").expect("zone");
     // 2024-05-01 20:00:00.5 UTC, already the next day in Tokyo.
     let format = Format { time_zone, now_us: Some(1_714_593_600_500_000), ..Format::default() };
@@ -187,7 +187,7 @@ fn timestamps_end_where_a_number_of_64_bits_ends() {
 }
 
 #[test]
-fn bytes_that_are_no_text_are_refused() {
+fn invalid_text_bytes_are_rejected() {
     let format = Format::default();
     for (bytes, shown) in
         [(&b"a\xff"[..], "0xff"), (b"\xc3(", "0xc3 0x28"), (b"\xe2\x82", "0xe2 0x82"), (b"a\0b", "0x00")]
@@ -200,7 +200,7 @@ fn bytes_that_are_no_text_are_refused() {
 }
 
 #[test]
-fn deep_json_is_refused() {
+fn deep_json_is_rejected() {
     let deep = "[".repeat(100_000);
     let error = from_text(&SqlType::Jsonb, deep.as_bytes(), &Format::default()).expect_err("too deep");
     assert_eq!(error.sqlstate, "54001");

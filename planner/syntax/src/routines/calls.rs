@@ -1,4 +1,4 @@
-//! Finds the calls of functions in trees and in stored texts.
+//! Finds the calls of functions in trees and in stored SQL.
 
 use std::ops::{ControlFlow, Range};
 
@@ -65,7 +65,7 @@ pub fn calls_in(text: &str) -> Vec<(Range<usize>, Name)> {
             continue;
         };
         let Some(open) = cursor.rest().first().filter(|next| next.token == Token::LParen) else { continue };
-        // Stored texts are printed by sqlparser, which puts a space before the column list of an alias.
+        // Stored SQL is printed by sqlparser, which puts a space before the column list of an alias.
         let range = offset_of(text, first.span.start)..offset_of(text, open.span.start);
         if !text[range.clone()].ends_with(' ') && (name.schema.is_some() || ahead(&cursor, 1) != "*") {
             calls.push((range, name));

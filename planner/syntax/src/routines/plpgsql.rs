@@ -62,7 +62,7 @@ pub fn variable_of_type(type_name: &str) -> Option<Target> {
 
 fn with_ranges(body: &str) -> Result<String, SqlError> {
     let mut text = body.to_owned();
-    // The tokenizer refuses `._`, as in `1.._count`. A letter in its place keeps all offsets.
+    // The tokenizer rejects `._`, as in `1.._count`. A letter in its place keeps all offsets.
     for token in tokenize(&body.replace(".._", "..x"))? {
         if matches!(token.token, Token::Period | Token::Number(..)) {
             let last = offset_of(body, token.span.end).saturating_sub(1);
@@ -470,7 +470,7 @@ fn expression(cursor: &mut Cursor, ends: &[&str]) -> Result<Sql, SqlError> {
     text_until(cursor, ends).map(Sql::expression)
 }
 
-/// The expression behind an optional keyword.
+/// The expression after an optional keyword.
 fn clause(cursor: &mut Cursor, word: &str, ends: &[&str]) -> Result<Option<Sql>, SqlError> {
     cursor.eat_word(word).then(|| expression(cursor, ends)).transpose()
 }

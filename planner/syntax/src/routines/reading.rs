@@ -1,4 +1,4 @@
-//! Reads the parts of a statement that are kept as text, and writes names and constants.
+//! Reads the parts of a statement that are stored as text, and writes names and constants.
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
@@ -7,7 +7,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use crate::name::Name;
 use crate::tokens::{Cursor, slice};
 
-/// Reads tokens up to one of `ends`, which are keywords or symbols. Those within brackets or CASE do not count.
+/// Reads tokens up to one of `ends`, which are keywords or symbols. Tokens in brackets or CASE do not count.
 pub(crate) fn until<'a>(cursor: &mut Cursor<'a>, ends: &[&str]) -> &'a [TokenWithSpan] {
     let (rest, mut depth, mut count) = (cursor.rest(), 0_usize, 0);
     while let Some(token) = rest.get(count) {
@@ -44,7 +44,7 @@ pub(crate) fn spelling(token: &Token) -> String {
     token.to_string().to_lowercase()
 }
 
-/// The spelling of a later token; empty behind the end.
+/// The spelling of a later token; empty past the end.
 pub(crate) fn ahead(cursor: &Cursor, place: usize) -> String {
     cursor.rest().get(place).map(|token| spelling(&token.token)).unwrap_or_default()
 }

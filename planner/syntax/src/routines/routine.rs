@@ -307,7 +307,7 @@ impl Routine {
         listed.map(|of| of.shown(self.is_procedure, with_defaults)).collect::<Vec<_>>().join(", ")
     }
 
-    /// The text behind RETURNS; `None` for a procedure.
+    /// The text after RETURNS; `None` for a procedure.
     pub fn result(&self) -> Option<String> {
         let columns = self.parameters.iter().filter(|of| of.mode == Mode::Table).map(|of| of.shown(false, false));
         match columns.collect::<Vec<_>>().join(", ") {

@@ -1,4 +1,4 @@
-//! Statements that define or run code.
+//! Statements that define or run routines.
 
 use meridian_planner_base::error::SqlError;
 use sqlparser::ast;

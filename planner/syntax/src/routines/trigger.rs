@@ -19,7 +19,7 @@ pub struct CreateTrigger {
 }
 
 impl CreateTrigger {
-    /// Reads the statement behind the word TRIGGER.
+    /// Reads the statement after the word TRIGGER.
     pub(crate) fn read(cursor: &mut Cursor, replaces: bool) -> Result<Self, SqlError> {
         let mut trigger = Trigger { name: cursor.identifier()?, is_enabled: true, ..Trigger::default() };
         if cursor.is_word("instead") {

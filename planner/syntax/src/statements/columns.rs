@@ -1,4 +1,4 @@
-//! CREATE TABLE: converts sqlparser's tree to our columns. Options that are not supported are refused by name, never
+//! CREATE TABLE: converts sqlparser's tree to our columns. Options that are not supported are rejected by name, never
 //! ignored.
 
 use meridian_planner_base::error::SqlError;
@@ -86,7 +86,7 @@ fn refuse_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
     let refuse = |what: &str| Err(SqlError::unsupported(format!("{what} is not supported")));
 
     if table.like.is_some() || table.clone.is_some() {
-        return refuse("LIKE behind a column");
+        return refuse("LIKE after a column");
     }
     if table.inherits.is_some() {
         return Err(unbuilt(INHERITANCE));
@@ -203,7 +203,7 @@ pub fn user_type(data_type: &ast::DataType) -> Option<Name> {
     object_name(name).ok().filter(|_| is_unknown)
 }
 
-/// The type in which a column's values are stored. Texts stand in for a type that the catalog must look up.
+/// The type in which a column's values are stored. Text stands in for a type that the catalog must look up.
 pub(crate) fn stored_type(data_type: &ast::DataType) -> Result<SqlType, SqlError> {
     match (user_type(data_type), data_type) {
         (None, _) => sql_type(data_type),

@@ -1,5 +1,5 @@
 //! `ALTER TABLE ... SET (timescaledb.compress ...)`. sqlparser knows no dotted options, so the statement is read token
-//! by token. The texts of the options are read as in TimescaleDB: as lists of GROUP BY and ORDER BY.
+//! by token. The options' values are read as in TimescaleDB: as lists of GROUP BY and ORDER BY.
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::compression::{CompressionChange, OrderByName};
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_of_columns_is_refused() {
+    fn invalid_column_lists_are_rejected() {
         let refused = |option: &str, text: &str| {
             let sql = format!("ALTER TABLE t SET (timescaledb.compress, timescaledb.{option} = '{text}')");
             let error = alter(&sql).options.change().unwrap_err();
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn options_that_cannot_be_are_refused_as_timescaledb_does() {
+    fn invalid_options_are_rejected_as_in_timescaledb() {
         let check = |options: &str, sqlstate: &str, message: &str| {
             let sql = format!("ALTER TABLE t SET ({options})");
             let Statement::Refused(error) = parse(&sql).unwrap().remove(0) else { panic!("{sql}") };

@@ -99,7 +99,7 @@ pub fn is_computed_from(key: &Key, column: &str) -> bool {
         .any(|text| parse_expression(text).is_ok_and(|expr| columns_in(&expr).contains(column)))
 }
 
-/// Reads `CONSTRAINTS {ALL | name, ...} {DEFERRED | IMMEDIATE}` behind SET.
+/// Reads `CONSTRAINTS {ALL | name, ...} {DEFERRED | IMMEDIATE}` after SET.
 pub(crate) fn set_constraints(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let (mut names, mut has_more) = (Vec::new(), !cursor.eat_word("all"));
@@ -146,7 +146,7 @@ pub fn renamed_in_index(text: &str, from: &str, to: &str) -> Result<String, SqlE
     Ok(index.stored())
 }
 
-/// An older release has stored some indexes as texts that are no valid SQL.
+/// An older release has stored some indexes as invalid SQL.
 fn renamed_words(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
     let (mut made, mut copied) = (String::new(), 0);
     for token in tokenize(text)? {
@@ -227,7 +227,7 @@ fn unique_key(key: &ast::UniqueConstraint) -> Result<ConstraintSpec, SqlError> {
     Ok(ConstraintSpec { name: name.as_ref().map(identifier), columns: plain_columns(columns)?, kind })
 }
 
-/// Columns of a PRIMARY KEY or UNIQUE constraint. Expressions are refused.
+/// Columns of a PRIMARY KEY or UNIQUE constraint. Expressions are rejected.
 fn plain_columns(columns: &[ast::IndexColumn]) -> Result<Vec<String>, SqlError> {
     let column = |column: &ast::IndexColumn| {
         let refused =

@@ -32,7 +32,7 @@ pub struct DatabaseOptions {
     pub owner: Option<String>,
     pub template: Option<String>,
     pub encoding: Option<String>,
-    /// The locales that are to order texts.
+    /// The locales that are to order strings.
     pub collations: Vec<String>,
     pub is_template: Option<bool>,
     pub allows_connections: Option<bool>,

@@ -53,7 +53,7 @@ pub(crate) fn domain_change(cursor: &mut Cursor) -> Result<ObjectChange, SqlErro
     Ok(ObjectChange::Domain(actions))
 }
 
-/// Parses the rest of a statement between two texts.
+/// Parses the rest of a statement between two strings.
 pub(super) fn within(cursor: &Cursor, before: &str, after: &str) -> Result<ast::Statement, SqlError> {
     parse_within(cursor.text, before, cursor.rest(), after)
 }

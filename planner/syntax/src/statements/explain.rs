@@ -27,7 +27,7 @@ pub enum ExplainFormat {
 }
 
 impl ExplainOptions {
-    /// Reads the options as written, each with its value if it has one. Of two with one name, the later one counts.
+    /// Reads the options as written, each with its value if it has one. The last duplicate wins.
     pub fn try_new(written: &[(String, Option<String>)]) -> Result<Self, SqlError> {
         let (mut analyze, mut verbose, mut buffers, mut settings) = (false, false, false, false);
         let (mut costs, mut timing, mut summary, mut format) = (true, true, None, ExplainFormat::Text);

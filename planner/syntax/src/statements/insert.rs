@@ -59,7 +59,7 @@ pub struct OnConflict {
 pub enum ConflictTarget {
     /// A conflict with any key of the table.
     Any,
-    /// SQL texts of a key's columns and expressions, and of the WHERE that admits partial keys.
+    /// The SQL of a key's columns and expressions, and of the WHERE that admits partial keys.
     Parts(Vec<String>, Option<String>),
     Constraint(String),
 }

@@ -28,7 +28,7 @@ pub struct Values {
     pub has_query: bool,
     /// Cells, row by row.
     cells: Vec<Cell>,
-    /// Characters of all texts and numbers, without quotes.
+    /// Characters of all strings and numbers, without quotes.
     text: String,
     /// For each column, the type that all its constants and parameters are cast to.
     casts: Vec<Option<SqlType>>,
@@ -60,7 +60,7 @@ pub enum Cell {
 pub(crate) struct ScannedRows<'a> {
     values: Values,
     columns: Vec<ScannedColumn<'a>>,
-    /// The text behind the rows.
+    /// The text after the rows.
     pub rest: &'a str,
 }
 
@@ -87,7 +87,7 @@ impl ScannedRows<'_> {
         self.columns.iter().any(|column| column.expression.is_some())
     }
 
-    /// The texts of the first row's cells; empty for constants and parameters.
+    /// The SQL of the first row's cells; empty for constants and parameters.
     pub fn columns(&self) -> impl Iterator<Item = &str> {
         let cells = self.columns.iter().zip(&self.values.cells);
         cells.map(|(column, cell)| column.expression.unwrap_or(if cell.is_computed() { "DEFAULT" } else { "" }))
@@ -270,7 +270,7 @@ impl Values {
         Self { rows: 1, width: self.width, cells: cells.collect(), casts: vec![None; self.width], ..Self::default() }
     }
 
-    /// Appends what decides the types of the parameters beside the shape: their places, the casts, and the kinds of the
+    /// Appends the inputs to the parameters' types besides the shape: their places, the casts, and the kinds of the
     /// other cells. `None` for long lists.
     pub fn push_layout(&self, key: &mut Vec<u8>) -> Option<()> {
         key.extend(u16::try_from(self.cells.len()).ok()?.to_le_bytes());

@@ -11,7 +11,7 @@ use crate::tokens::Cursor;
 
 const TUNING: &str = "tuning of storage, statistics or replication";
 
-/// The tag of a whole statement that has nothing to do. All that was acknowledged is on the disks already.
+/// The tag of a whole statement that has nothing to do. Every acknowledged write is durable already.
 pub(crate) fn tag_of_idle(cursor: &Cursor) -> Option<&'static str> {
     if cursor.is_word("checkpoint") {
         return (cursor.rest().len() == 1).then_some("CHECKPOINT");

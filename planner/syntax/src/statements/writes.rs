@@ -88,7 +88,7 @@ impl<'a> WriteSyntax<'a> {
         }
     }
 
-    /// The part of the statement by which later texts of its shape are read.
+    /// The part of the statement by which later statements of its shape are read.
     pub fn model(self) -> Option<Statement> {
         Some(match self {
             Self::Insert(insert) => Statement::Insert(insert.without_constants()?.into()),

@@ -1,4 +1,4 @@
-//! Moves ORDER BY and LIMIT below a select list whose subqueries may fail or are many. Those then run for few rows.
+//! Moves ORDER BY and LIMIT below a select list whose subqueries may fail or are many. They then run for few rows.
 
 use std::sync::Arc;
 

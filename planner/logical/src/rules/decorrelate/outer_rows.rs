@@ -37,7 +37,7 @@ pub(super) struct OuterRows<'a> {
     number: Option<Column>,
     /// Number of times that subqueries read the rows.
     reads: Cell<usize>,
-    /// Whether each reader computes the rows anew.
+    /// Whether each reader recomputes the rows.
     is_copied: bool,
     /// Condition for the rows that need the subqueries' results.
     guard: Option<Expr>,

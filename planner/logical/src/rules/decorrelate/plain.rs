@@ -22,7 +22,7 @@ pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
         return Ok(false);
     }
     if outer_columns(&subquery.subquery)?.is_empty() {
-        // DataFusion refuses some subqueries that are compared with constants.
+        // DataFusion rejects some subqueries that are compared with constants.
         return Ok(!matches!(expr, Expr::InSubquery(found) if has_constant(&found.expr)));
     }
     match expr {

@@ -39,7 +39,7 @@ impl Domain<'_> {
         Ok(Pushed { plan: LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)), keys })
     }
 
-    /// A correlated scan of the rows that belong to the outer row. `keyed` has the keys behind the columns of `shown`.
+    /// A correlated scan of the rows that belong to the outer row. `keyed` has the keys after the columns of `shown`.
     fn own_rows(&self, cte: &MaterializedCte, keyed: &DFSchemaRef, shown: &DFSchema) -> Result<LogicalPlan> {
         let scan = MaterializedCteScan::new(cte.id, cte.name.clone(), Arc::clone(keyed));
         let mut plan = LogicalPlanBuilder::from(LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(scan)));

@@ -39,7 +39,7 @@ impl Domain<'_> {
     }
 }
 
-/// The filling after `added` columns of groups were put behind those of the aggregate.
+/// The filling after `added` columns of groups were put after those of the aggregate.
 fn with_groups(filling: &Filling, added: usize) -> Filling {
     let (mut wider, new) = (filling.clone(), filling.columns..filling.columns + added);
     wider.columns += added;

@@ -53,7 +53,7 @@ impl Domain<'_> {
         self.with_keys_behind(same_fields(keyed)?, width, &query.schema)
     }
 
-    /// Reads the work table, if that is what is scanned.
+    /// Reads the work table, if `scan` refers to it.
     pub(super) fn work_rows(&self, scan: &TableScan) -> Result<Option<Pushed>> {
         let Some(work_table) = self.work_table.as_ref().filter(|table| table.is_read_by(scan)) else {
             return Ok(None);
@@ -70,7 +70,7 @@ impl Domain<'_> {
         Ok(Some(Pushed { plan, keys }))
     }
 
-    /// A plan that has the keys behind `width` other columns, which get the names of `schema`.
+    /// A plan that has the keys after `width` other columns, which get the names of `schema`.
     pub(super) fn with_keys_behind(
         &self,
         plan: LogicalPlan,
