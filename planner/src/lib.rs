@@ -1,6 +1,6 @@
-//! The gateway of an access node. A door passes statement texts and parameters to a [`Session`], and turns its
-//! [`Outcome`] into messages. The crates in the folders beside this one parse, plan and run the statements. None of
-//! them opens a data file.
+//! The gateway of an access node. A protocol front end passes statement texts and parameters to a [`Session`], and
+//! turns its [`Outcome`] into messages. The crates in the directories beside this one parse, plan and run the
+//! statements. None of them opens a data file.
 
 pub mod gateway;
 

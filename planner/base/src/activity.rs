@@ -35,7 +35,7 @@ pub struct NodeDirectories {
     pub temporary: PathBuf,
 }
 
-/// The connection of a session, as its door offers it to other sessions.
+/// The connection of a session, as its protocol front end offers it to other sessions.
 pub trait Link: std::fmt::Debug + Send + Sync {
     /// Cancels the statement or ends the connection. Returns false for a wrong secret.
     fn signal(&self, request: &wire::SignalSessionRequest) -> bool;
@@ -77,7 +77,7 @@ pub struct Doing {
 }
 
 impl Doing {
-    /// Removes the strings of a statement whose code turns out to set a password.
+    /// Removes the strings of a statement whose routine turns out to set a password.
     pub fn hide_strings(&mut self) {
         self.has_password = true;
         self.query.truncate(self.query.find(STRING_STARTS).unwrap_or(self.query.len()));
@@ -295,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_seen_as_long_as_it_is_there() {
+    fn clients_are_listed_while_connected() {
         let activity = Arc::new(Activity::default());
         let settings = Arc::new(Mutex::new(Settings::new("meridian", &[]).unwrap()));
         let present = activity.enter(7, "meridian", DatabaseId::MAIN, None, &settings, 1);

@@ -165,7 +165,7 @@ impl AdvisoryLocks {
             }
             if self.has_lost_lease(&view) {
                 for pid in held {
-                    tracing::warn!(pid, "this node was cut off; ending a session whose advisory lock may be lost");
+                    tracing::warn!(pid, "advisory lock lease expired; terminating session");
                     activity.signal(&SignalSessionRequest { pid, terminates: true, secret: None });
                 }
             } else if let Err(error) = self.confirm(peers, RENEWAL).await {

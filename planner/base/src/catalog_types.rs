@@ -157,7 +157,7 @@ impl CatalogType {
         Field::new(name, self.arrow(), nullable).with_metadata([(SQL_TYPE_KEY, self.name().to_owned())])
     }
 
-    /// The type that a field's metadata names, also where its values are texts already.
+    /// The type that a field's metadata names, also where its values are strings already.
     #[must_use]
     pub fn of_field(field: &Field) -> Option<Self> {
         let remembered = field.metadata().get(SQL_TYPE_KEY).and_then(|name| Self::parse(name));
@@ -205,7 +205,7 @@ impl CatalogType {
         matches!(self, Int2Vector | OidVector)
     }
 
-    /// Whether values become texts before they leave the plan, because the code behind it cannot format them.
+    /// Whether values become strings before they leave the plan, because the code behind it cannot format them.
     #[must_use]
     pub fn is_written_out(self) -> bool {
         self.is_named() || self.is_vector()
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn casts_name_them_in_every_form() {
+    fn casts_accept_all_type_spellings() {
         let check = |name: &str, expected: Option<CatalogType>| {
             let data_type = Parser::new(&PostgreSqlDialect {}).try_with_sql(name).unwrap().parse_data_type().unwrap();
             assert_eq!(CatalogType::of_cast(&data_type), expected, "{name}");

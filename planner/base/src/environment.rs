@@ -48,7 +48,7 @@ pub struct Environment {
     pub pid: i32,
     pub locks: Arc<AdvisoryLocks>,
     pub sequences: Arc<Sequences>,
-    /// Formats for reading and writing texts. Its `now_us` is the start of the transaction.
+    /// Formats for reading and writing values as text. Its `now_us` is the start of the transaction.
     pub format: Arc<Format>,
     pub transaction_us: i64,
     pub statement_us: i64,

@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_no_room_says_what_to_do() {
+    fn resource_errors_have_hints() {
         let full = |refusal: Refusal| SqlError::from(refusal);
         for (refusal, sqlstate, key) in [
             (Refusal::Memory("x".to_owned()), "53200", "data.memtable"),

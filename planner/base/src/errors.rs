@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_keep_their_words_on_every_way() {
+    fn wrapped_errors_keep_their_messages() {
         let negative =
             || meridian_hyperfunctions::failures::refusal("2201E", "cannot take logarithm of a negative number");
         let arrow = |error: ArrowError| DataFusionError::ArrowError(Box::new(error), None);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_errors_get_postgresqls_words() {
+    fn plan_errors_match_postgresql() {
         check(plan("LIMIT must be >= 0, '-1' was provided"), "2201W", "LIMIT must not be negative");
         check(
             plan(

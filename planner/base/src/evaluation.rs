@@ -52,7 +52,7 @@ impl SharedEvaluation {
         Self { state: Arc::default(), irreversible_count: Arc::clone(&self.irreversible_count) }
     }
 
-    /// Number of the calls and statements that must not be repeated, also within the code that statements run.
+    /// Number of the calls and statements that must not be repeated, also within the routines that statements run.
     #[must_use]
     pub fn irreversible_count(&self) -> u64 {
         self.irreversible_count.load(Ordering::Relaxed)

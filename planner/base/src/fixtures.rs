@@ -44,7 +44,7 @@ pub fn environment(zone: &str) -> Arc<Environment> {
 }
 
 /// A hypertable `metrics (time timestamptz, host text, v double precision)` with 4 slots x 3 days on 2 nodes x 2
-/// shards, and a reference table `hosts (host text, rack bigint)`.
+/// shards, and a plain table `hosts (host text, rack bigint)`.
 pub fn view() -> CatalogView {
     let mut objects = vec![CatalogObject::Table(metrics()), CatalogObject::Table(hosts())];
     for id in [2, 3] {

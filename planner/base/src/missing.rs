@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn functions_of_postgresqls_are_only_missing() {
+    fn missing_postgresql_functions_are_unsupported() {
         assert_eq!(is_missing("xpath").unwrap().message, "function xpath is not supported yet");
         assert_eq!(is_missing("to_chars"), None);
     }

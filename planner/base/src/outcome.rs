@@ -1,4 +1,4 @@
-//! Results of a session's statements. Each door of the gateway converts them to its own messages.
+//! Results of a session's statements. Each protocol front end converts them to its own messages.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -29,7 +29,7 @@ pub struct OutputColumn {
     pub sql_type: SqlType,
     /// Type of a column whose type exists only in catalogs. `sql_type` is then the type in which its values are stored.
     pub catalog_type: Option<CatalogType>,
-    /// OID of the column's enum type or array of enums, whose values are stored as texts.
+    /// OID of the column's enum type or array of enums, whose values are stored as strings.
     pub enum_oid: Option<u32>,
     /// Type of the summaries that a `bytea` column has.
     pub summary_type: Option<SummaryType>,
@@ -52,7 +52,7 @@ impl OutputColumn {
         own.or(self.catalog_type.map(CatalogType::oid)).unwrap_or_else(|| self.sql_type.oid())
     }
 
-    /// OID of an array's elements, if those are held as texts but have another type.
+    /// OID of an array's elements, if those are held as strings but have another type.
     #[must_use]
     pub fn element_oid(&self) -> Option<u32> {
         let of_names = self.catalog_type.filter(|of| *of == CatalogType::NameArray).map(|_| CatalogType::Name.oid());
@@ -68,11 +68,11 @@ impl OutputColumn {
 
 /// The result of one statement.
 pub enum Outcome {
-    /// Rows. The door appends their number to `tag`: `SELECT` becomes `SELECT 5`.
+    /// Rows. The front end appends their number to `tag`: `SELECT` becomes `SELECT 5`.
     Rows { columns: Vec<OutputColumn>, schema: SchemaRef, rows: RowStream, tag: &'static str },
     /// No rows. `tag` is the complete command tag, such as `CREATE TABLE`, `INSERT 0 3` or `BEGIN`.
     Done { tag: String },
-    /// A request for COPY data from the client. The door decodes it, and passes batches to `Session::copy_batch`.
+    /// A request for COPY data from the client. The front end decodes it, and passes batches to `Session::copy_batch`.
     CopyIn(CopyIn),
     /// Rows as COPY data. The tag is `COPY n`.
     CopyOut { options: CopyOptions, parquet: Option<ParquetOptions>, columns: Vec<OutputColumn>, rows: RowStream },
@@ -121,12 +121,12 @@ impl NoticeQueue {
         }
     }
 
-    /// Adds a notice of a user's code, which may have any length.
+    /// Adds a notice of a user's routine, which may have any length.
     pub fn raise(&mut self, notice: Notice, pool: &Arc<dyn MemoryPool>) -> Result<(), SqlError> {
         if self.notices.len() >= NOTICES_MAX {
             return Ok(());
         }
-        // Twice, since the texts are copied into the connection's output.
+        // Twice, since the strings are copied into the connection's output.
         let bytes = self.raised_bytes + 2 * (notice.message.len() + notice.hint.as_ref().map_or(0, String::len));
         if bytes > NOTICE_BYTES_UNRESERVED {
             let memory = self.memory.get_or_insert_with(|| MemoryConsumer::new("notices").register(pool));
@@ -141,7 +141,7 @@ impl NoticeQueue {
         Ok(())
     }
 
-    /// A mark for [`Self::roll_back_to`].
+    /// A position for [`Self::roll_back_to`].
     #[must_use]
     pub fn mark(&self) -> (usize, usize) {
         (self.notices.len(), self.raised_bytes)

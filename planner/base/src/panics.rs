@@ -22,8 +22,8 @@ pub async fn caught<T>(work: impl Future<Output = Result<T, SqlError>>) -> Resul
 fn of_panic(panic: &(dyn Any + Send)) -> SqlError {
     let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     let text = text.unwrap_or("unknown");
-    error!(panic = text, "a statement panicked; it is given up, its connection goes on");
-    // Arrow panics if the texts of a batch exceed 2 GiB. This happens when a join repeats a long value in many rows.
+    error!(panic = text, "statement panicked and was aborted; its connection stays open");
+    // Arrow panics if the strings of a batch exceed 2 GiB. This happens when a join repeats a long value in many rows.
     if text.contains("offset overflow") {
         return SqlError::new(PROGRAM_LIMIT_EXCEEDED, "values of a batch of rows are too long together")
             .with_hint("Join fewer rows, or leave the long values out.");

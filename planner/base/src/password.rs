@@ -85,7 +85,7 @@ impl Verifier {
     }
 }
 
-/// What a role's PASSWORD clause gives: a password, or the verifier that a client made of it.
+/// The verifier for a PASSWORD clause, which holds a password or a verifier that the client computed.
 pub fn verifier_of(password: &str, iterations: u32) -> Result<Verifier, SqlError> {
     if let Some(verifier) = Verifier::parse(password) {
         if verifier.iterations < ITERATIONS {
@@ -163,7 +163,7 @@ impl Exchange {
         }
         match (flag, certificate) {
             ("n", None) | ("p=tls-server-end-point", Some(_)) => {}
-            // Somebody between client and server has removed the offer.
+            // A man in the middle has removed the offer.
             ("y", None) if can_bind => {
                 return Err(SqlError::new(
                     INVALID_AUTHORIZATION_SPECIFICATION,

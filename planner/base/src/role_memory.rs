@@ -10,7 +10,7 @@ use meridian_proto::role::Role;
 
 use crate::settings::{ROLE_MEMORY, Settings};
 
-/// Every reservation counts in both pools, and either may refuse it.
+/// Every reservation counts in both pools, and either may reject it.
 #[derive(Debug)]
 pub struct RolePool {
     pub role: OperatorPool,

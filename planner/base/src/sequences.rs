@@ -201,7 +201,7 @@ impl Sequences {
     fn allocate(&self, oid: u32, count: u64) -> Result<SequenceRange, SqlError> {
         match self.propose(Command::AdvanceSequence { oid, count })? {
             Reply::Sequence(range) => Ok(range),
-            _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no values")),
+            _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no sequence values")),
         }
     }
 

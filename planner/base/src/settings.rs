@@ -56,7 +56,7 @@ struct Definition {
     name: &'static str,
     default: &'static str,
     kind: Kind,
-    /// Whether clients are told about changes (ParameterStatus).
+    /// Whether changes are reported to clients (ParameterStatus).
     reported: bool,
     /// Description in SHOW ALL.
     about: &'static str,
@@ -483,14 +483,14 @@ impl Settings {
         all
     }
 
-    /// All parameters that a client is told when it connects.
+    /// All parameters that are reported to a client when it connects.
     pub fn reported(&mut self) -> Vec<(String, String)> {
         self.told.clear();
         self.told_for = None;
         self.take_changed()
     }
 
-    /// Reported parameters whose values have changed since the client was last told.
+    /// Reported parameters whose values have changed since they were last sent.
     pub fn take_changed(&mut self) -> Vec<(String, String)> {
         let mut changed = Vec::new();
         if self.told_for.as_ref() == Some(&self.current) {
@@ -525,7 +525,7 @@ impl Settings {
         Format { now_us, ..parsed.clone() }
     }
 
-    /// The character encoding of the client's texts.
+    /// The character encoding of the client's strings.
     #[must_use]
     pub fn client_encoding(&self) -> Encoding {
         Encoding::parse(self.raw("client_encoding"), String::new).unwrap_or_default()
@@ -580,7 +580,7 @@ impl Settings {
 
 /// Parameters that say who the session is.
 const IDENTITY: [&str; 3] = ["role", "session_authorization", "is_superuser"];
-/// Parameters that turn checks off, or decide what the log gets.
+/// Parameters that turn checks off, or decide what is logged.
 pub const OF_SUPERUSERS: [&str; 3] = ["session_replication_role", "log_statement", "log_min_duration_statement"];
 
 const DATE_STYLE: &str = "datestyle";
@@ -654,7 +654,7 @@ fn check(key: &str, value: &str) -> Result<String, SqlError> {
     }
 }
 
-/// Refuses a valid value whose promise Meridian would not keep.
+/// Rejects a valid value whose guarantee Meridian does not give.
 fn check_kept(key: &str, value: String) -> Result<String, SqlError> {
     let locale = value.split('.').next().unwrap_or_default();
     let is_kept = match key {
@@ -807,7 +807,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datestyle_keeps_what_it_does_not_name() {
+    fn datestyle_keeps_omitted_parts() {
         let mut settings = settings();
         settings.set("datestyle", "German", false).unwrap();
         assert_eq!(settings.set("datestyle", "MDY", false).unwrap(), "German, MDY");
@@ -815,7 +815,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_names_and_values_are_refused() {
+    fn invalid_names_and_values_are_rejected() {
         let code = |name: &str, value: &str| settings().set(name, value, false).unwrap_err().sqlstate;
         assert_eq!(code("nonsense", "1"), "42704");
         assert_eq!(code("timezone", "Mars/Olympus"), "22023");
@@ -829,7 +829,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_gives_back_what_it_set() {
+    fn rollback_restores_settings() {
         let mut settings = settings();
         settings.set("timezone", "Asia/Tokyo", false).unwrap();
         settings.begin();
@@ -847,7 +847,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_below_the_wanted_level_are_not_told() {
+    fn messages_below_the_minimum_level_are_not_sent() {
         let tells = |level: &str, severity: &str| {
             let mut settings = settings();
             settings.set("client_min_messages", level, false).unwrap();
@@ -858,7 +858,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_once() {
+    fn changes_are_reported_once() {
         let mut settings = settings();
         assert!(settings.reported().contains(&("server_version".to_owned(), SERVER_VERSION.to_owned())));
         assert!(settings.take_changed().is_empty());
@@ -868,7 +868,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_the_start_are_what_reset_goes_back_to() {
+    fn reset_restores_startup_options() {
         let options = "-c statement_timeout=1s --search-path=a\\ b -cjit=off".to_owned();
         let mut settings = Settings::new("u", &[("options".to_owned(), options)]).unwrap();
         assert_eq!(settings.get("search_path").unwrap(), "a b");

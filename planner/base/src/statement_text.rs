@@ -100,7 +100,7 @@ pub fn example(sql: &str, literals: &[String]) -> Option<String> {
     Some(text.trim().to_owned())
 }
 
-/// Whether any string of a text may be a password. Code can build ALTER ROLE from strings that stand before the word.
+/// Whether any string of a text may be a password. A routine can build ALTER ROLE from strings before the word.
 #[must_use]
 pub fn mentions_password(sql: &str) -> bool {
     password_position(sql).is_some()
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_of_a_text_can_be_read() {
+    fn truncated_statements_are_tokenized() {
         let sql = r#"SELECT é'ü', e'\ü', $ü$ü$ü$, $, $0, 1e+, .5, "ü""" /*ü*/ --ü"#;
         for (at, _) in sql.char_indices() {
             for part in [&sql[..at], &sql[at..]] {

@@ -87,7 +87,7 @@ impl SummaryType {
         FIRST_OID + u32::from(self.0)
     }
 
-    /// The mark of a `bytea` column that has this type.
+    /// The marker of a `bytea` column that has this type.
     #[must_use]
     pub fn modifier(self) -> Modifier {
         Modifier::of_domain(self.oid(), None)

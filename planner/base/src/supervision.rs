@@ -39,7 +39,7 @@ pub struct Supervision {
     endable: Endable,
 }
 
-/// What a statement's planning must stay within.
+/// The limits of a statement's planning.
 pub struct Limits {
     pub cancel: CancellationToken,
     pub deadline: Option<Instant>,
@@ -102,7 +102,7 @@ impl Supervision {
 }
 
 impl Limits {
-    /// Awaits the code that a plan calls. That code may run on any of the statement's threads.
+    /// Awaits a routine that a plan calls. It may run on any of the statement's threads.
     pub fn run<F: Future>(self, mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
         let limits = Arc::new(self);
         poll_fn(move |context| limits.stretch(|| work.as_mut().poll(context)))
@@ -149,7 +149,7 @@ struct Outer {
 
 impl Drop for Outer {
     fn drop(&mut self) {
-        // Nested code hands rows to other threads, so its allocations say nothing about the outer planning.
+        // A nested routine hands rows to other threads, so its allocations say nothing about the outer planning.
         if let Some(progress) = self.stretch.as_mut().and_then(|stretch| stretch.planning.as_mut()) {
             progress.start_bytes = progress.start_bytes.wrapping_add(thread_bytes().wrapping_sub(self.start_bytes));
         }

@@ -1,7 +1,7 @@
 //! Locks on whole tables, over all access nodes (R32).
 //!
-//! A weak lock, such as every writer's, is an entry in the memory of its session's node. A strong lock also stands in
-//! its transaction's workspace, where all nodes see it. Requests queue by catalog version. A weak one waits for the
+//! A weak lock, such as every writer's, is an entry in the memory of its session's node. A strong lock is also in its
+//! transaction's pending DDL, where all nodes see it. Requests queue by catalog version. A weak one waits for the
 //! strong ones in its node's view. A strong one asks each node, once that node knows it, for earlier weak ones.
 
 use std::collections::{BTreeSet, HashMap};
@@ -51,13 +51,13 @@ struct Entry {
     blockers: Option<Vec<i32>>,
 }
 
-/// How a wait has ended.
+/// The outcome of a lock wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
     Granted,
     /// Granted, although an access node could not be asked. Its writers must be fenced (R17).
     Unconfirmed,
-    /// Refused, since the request does not wait.
+    /// Rejected, since the request does not wait.
     Busy,
 }
 
@@ -174,7 +174,7 @@ impl TableLocks {
         Ok(if blockers.is_empty() { turn } else { Turn::Busy })
     }
 
-    /// The sessions whose requests among `others` stand before one of `locks`.
+    /// The sessions whose requests among `others` block one of `locks`.
     fn blockers<'a>(&self, locks: &[TableLock], others: impl Iterator<Item = &'a TableLock>) -> BTreeSet<i32> {
         let mut others = others.peekable();
         if others.peek().is_none() {
@@ -200,7 +200,7 @@ impl TableLocks {
             NodeState::Dead => return None,
             NodeState::Live | NodeState::Draining => self.peers.table_locks(node, request).await,
         };
-        let listed = listed.inspect_err(|error| debug!(%error, "the writers of a node are not known")).ok()?;
+        let listed = listed.inspect_err(|error| debug!(%error, "could not list a node's table locks")).ok()?;
         let locks = listed.into_iter().filter_map(|listed| TableLock::try_from(listed.lock?).ok());
         Some(locks.filter(|lock| !lock.mode.is_strong() && lock.pid != asker.pid).collect())
     }

@@ -1,5 +1,5 @@
-//! Which session waits for which: for tables and advisory locks on access nodes, and for rows, keys and chunks on data
-//! nodes. `pg_blocking_pids` shows these waits, and a wait for a table searches them for a deadlock.
+//! The wait-for graph. Sessions wait for tables and advisory locks on access nodes, and for rows, keys and chunks on
+//! data nodes. `pg_blocking_pids` shows these waits, and a wait for a table searches them for a deadlock.
 
 use std::collections::{BTreeMap, BTreeSet};
 

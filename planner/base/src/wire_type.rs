@@ -8,7 +8,7 @@ use crate::catalog_types::CatalogType;
 pub const RECORD_OID: u32 = 2249;
 pub const RECORD_ARRAY_OID: u32 = 2287;
 
-/// The type that a client is told, and the layout of its binary form.
+/// The type reported to a client, and the layout of its binary form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireType {
     pub oid: u32,

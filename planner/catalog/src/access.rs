@@ -1,4 +1,4 @@
-//! What a role may do, by one view of the catalog. Every statement is checked here, before it reads or changes
+//! Privilege checks against one view of the catalog. Every statement is checked here, before it reads or changes
 //! anything.
 
 use std::borrow::Cow;
@@ -33,7 +33,7 @@ impl StatementCatalog {
         if self.actor.is_superuser {
             return Ok(());
         }
-        // Until its commit, a new table is stored in a schema of the transaction's workspace.
+        // Until its commit, a new table is stored in a schema of the transaction's pending DDL.
         if !self.overlay.created.contains(&table.id) || workspace_of(&table.namespace).is_none() {
             self.check_lookup(&table.namespace)?;
         }

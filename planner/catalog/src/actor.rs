@@ -132,7 +132,7 @@ pub fn role_id(view: &CatalogView, name: &str) -> Result<RoleId, SqlError> {
     view.role_by_name(name).map(|role| role.id).or_else(predefined).ok_or_else(missing)
 }
 
-/// The owner and all grants as texts, in PostgreSQL's form of `aclitem`. `None` if nobody has changed them.
+/// The owner and all grants as strings, in PostgreSQL's form of `aclitem`. `None` if nobody has changed them.
 pub(crate) fn access_list(view: &CatalogView, object: u32, class: ObjectClass) -> Option<Vec<String>> {
     let access = view.access(object);
     // Without a list, pg_dump would take USAGE on `public` for revoked.

@@ -59,7 +59,7 @@ impl StatementCatalog {
         })
     }
 
-    /// A column's type, with its composite type in the place of the texts that hold it.
+    /// A column's type, with its composite type in the place of the strings that hold it.
     pub fn type_of(&self, column: &Column) -> SqlType {
         let composite =
             column.modifier.and_then(Modifier::type_oid).and_then(|oid| self.composite(oid & !ARRAY_OID_BIT));

@@ -26,7 +26,7 @@ pub struct Aggregate {
     pub object: Arc<Object>,
     /// Text of the defining query.
     pub query: String,
-    /// The catalog's entry, with the progress that fits the statement's snapshot.
+    /// The catalog's entry, with the refresh state that fits the statement's snapshot.
     pub continuous: Continuous,
     pub materialization: Arc<Table>,
     pub source: Arc<Table>,

@@ -51,7 +51,7 @@ impl<'a> DefinitionPrinter<'a> {
         Ok(sql_text(&self.qualified(written, &self.planning.bind(written)?, DefinitionOwner::View)?))
     }
 
-    /// An expression over the rows of a table. That of a key or a generated column must be immutable.
+    /// An expression over the rows of a table. In a key or a generated column it must be immutable.
     pub fn expression(&self, written: &ast::Expr, table: &Table, to: Assignment<'_>) -> Result<String, SqlError> {
         let bound = self.planning.bind_value(written, table, to)?;
         let is_immutable = bound.targets.iter().all(|value| value.volatility() == Volatility::Immutable);

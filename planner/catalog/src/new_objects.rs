@@ -1,4 +1,4 @@
-//! Where a statement may create objects and write rows: schemas, names that are taken, and tables that are not ready.
+//! Checks before a statement creates objects or writes rows: schemas, name conflicts, and tables that are not ready.
 
 use std::sync::Arc;
 
@@ -87,7 +87,7 @@ impl StatementCatalog {
         self.namespace_of(&qualified).map_or(Ok(()), |_| Err(relation_exists(name)))
     }
 
-    /// Gives a column the type of this name, for which texts or arrays of texts have stood in.
+    /// Gives a column the type of this name, in place of the placeholder `text` or `text[]`.
     pub fn resolve_type(&self, column: &mut Column, name: &Name) -> Result<(), SqlError> {
         let is_array = matches!(column.sql_type, SqlType::Array(_));
         let is_name = name.name == "name" && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");

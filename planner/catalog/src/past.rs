@@ -1,5 +1,5 @@
-//! What a transaction `AS OF SYSTEM TIME` may read (R33). The catalog has only today's definitions, so they must fit
-//! the rows of the mark. The past has deleted rows, so only a table's owner sees it.
+//! Checks the reads of a transaction `AS OF SYSTEM TIME` (R33). The catalog has only today's definitions, so they must
+//! fit the rows of that time. The past has deleted rows, so only a table's owner sees it.
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;

@@ -1,4 +1,4 @@
-//! The progress of a continuous aggregate that is restored to a time before its backup (R37).
+//! The refresh state of a continuous aggregate that is restored to a time before its backup (R37).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::continuous::{range_of, time_column};
 /// Longest wait for the meta group. It is longer than an election.
 const META_WAIT: Duration = Duration::from_secs(15);
 
-/// `aggregate` has the progress of the backup, and its tables have been loaded with the commits up to `mark`.
+/// `aggregate` has the refresh state of the backup, and its tables have been loaded with the commits up to `mark`.
 pub(crate) fn rewind_progress<'a>(
     cluster: &'a Cluster,
     aggregate: &'a Continuous,
@@ -29,14 +29,14 @@ pub(crate) fn rewind_progress<'a>(
     progress_at(cluster, aggregate, mark).map_err(refusal).boxed()
 }
 
-/// A bucket is current if it was so in the backup, and neither its stored rows nor its source changed after the mark.
+/// A bucket is current if it was so in the backup, and neither its stored rows nor its source changed after `mark`.
 async fn progress_at(cluster: &Cluster, aggregate: &Continuous, mark: Ts) -> Result<Progress, SqlError> {
     let deadline = Instant::now() + META_WAIT;
     let (snapshot, version) = cluster.meta.timestamp(deadline).await?;
     let view = cluster.catalog.wait_for(version, deadline).await?;
     let table = view.table(aggregate.materialization);
     let table = table.ok_or_else(|| Refusal::Aborted("the restore has lost its tables".to_owned()))?;
-    // Restored chunks list the changes that were cut away under the timestamp of the mark.
+    // Restored chunks list the changes that were cut away under the target timestamp.
     let before_mark = Ts(mark.0.saturating_sub(1));
     let chunks: Vec<_> = view.chunks_of(table.id).map(|chunk| chunk.id).collect();
     let undone = cluster.changes_of(&chunks, before_mark, snapshot).await?;

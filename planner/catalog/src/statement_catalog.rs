@@ -50,7 +50,7 @@ pub struct Overlay {
     pub database_changes: Vec<DatabaseChange>,
     /// Changes of owners and privileges, with the OIDs of their objects.
     pub access: Vec<(u32, AccessChange)>,
-    /// Progress of the continuous aggregates that the transaction has refreshed, by OID.
+    /// Refresh states of the continuous aggregates that the transaction has refreshed, by OID.
     pub refreshed: BTreeMap<u32, Progress>,
     /// The catalog at the snapshot that the transaction keeps.
     pub first_view: Option<Arc<CatalogView>>,
@@ -75,8 +75,8 @@ pub struct Overlay {
 #[derive(Clone, Debug)]
 pub struct Past {
     pub mark: TimeMark,
-    /// Version of the last statement's view, and the sorted OIDs of the tables and objects that are as at the mark.
-    /// `None` before the first snapshot, when statements are only described.
+    /// Version of the last statement's view, and the sorted OIDs of the tables and objects that are unchanged since the
+    /// past snapshot. `None` before the first snapshot, when statements are only described.
     pub unaltered: Option<(CatalogVersion, Arc<[u32]>)>,
     /// The role that chose the time.
     pub began_as: String,
@@ -90,7 +90,7 @@ pub struct DroppedChunk {
     pub table: TableId,
     /// Whether the chunk still has its rows, which the transaction must not see.
     pub is_hidden: bool,
-    /// Number of the transaction's pieces in the chunk when it was hidden or emptied.
+    /// Number of the transaction's write batches in the chunk when it was hidden or emptied.
     pub pieces: u32,
 }
 
@@ -107,7 +107,7 @@ impl Overlay {
         if self.access.is_empty() { view } else { with_access(&view, &self.access) }
     }
 
-    /// Notes a GRANT, a REVOKE or a new owner. A name without an object is refused at the commit.
+    /// Notes a GRANT, a REVOKE or a new owner. A name without an object is rejected at the commit.
     pub fn note_access(&mut self, view: &CatalogView, name: &ObjectName, change: AccessChange) {
         let is_schema = |object: &Object| object.kind == ObjectKind::Schema;
         let oids: Vec<u32> = match name {
@@ -268,7 +268,7 @@ pub struct StatementCatalog {
     pub policy_subject: PolicySubject,
     /// The session's count of relations that `view_owner` may read and `actor` may not.
     pub privileged_reads: Arc<AtomicU64>,
-    /// Whether plans may use specialized leaves instead of the plain scan.
+    /// Whether plans may use specialized scan strategies instead of the plain scan.
     pub leaves: bool,
     /// Takes the statistics of tables.
     pub surveyor: Arc<Surveyor>,
@@ -279,7 +279,7 @@ pub struct StatementCatalog {
     pub named: NamedTables,
     /// Changes by functions that wait for the commit; `None` outside of a transaction block.
     pub deferred: Option<Deferred>,
-    /// Whether the statement stands between BEGIN and COMMIT.
+    /// Whether the statement runs between BEGIN and COMMIT.
     pub is_in_block: bool,
 }
 

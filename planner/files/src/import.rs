@@ -127,7 +127,7 @@ pub fn exactly(array: &ArrayRef, wanted: &SqlType) -> Result<ArrayRef, SqlError>
     cast_with_options(array, &wanted.arrow(), &options).map_err(|_| out_of_range(wanted))
 }
 
-/// pandas holds integers with gaps as floats. A fraction is refused, where Arrow would cut it off.
+/// pandas holds integers with gaps as floats. A fraction is rejected, where Arrow would truncate it.
 fn whole_numbers(array: &ArrayRef, wanted: &SqlType) -> Result<ArrayRef, SqlError> {
     let floats = cast(array, &DataType::Float64)?;
     match floats.as_primitive::<Float64Type>().iter().flatten().find(|value| value.fract() != 0.0) {

@@ -164,18 +164,18 @@ fn has_plan_parameters(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
     Ok(found)
 }
 
-/// Refuses a plan that cannot be cached. There are three reasons: operators that would share state between runs, plan
+/// Rejects a plan that cannot be cached. There are three reasons: operators that would share state between runs, plan
 /// parameters that cannot be bound, and functions that are valid for one statement only.
 pub(crate) fn check_may_be_kept(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
     if plan.is::<GenericScanExec>() {
         return Ok(());
     }
     if !is_known(plan) {
-        return plan_err!("{} cannot be kept", plan.name());
+        return plan_err!("{} cannot be cached", plan.name());
     }
     plan.apply_expressions(&mut |expr| expr.apply(check_function))?;
     if has_plan_parameters(plan)? && !can_bind_plan_parameters(plan)? {
-        return plan_err!("{} cannot be kept with plan parameters", plan.name());
+        return plan_err!("{} cannot be cached with plan parameters", plan.name());
     }
     plan.children().into_iter().try_for_each(check_may_be_kept)
 }
@@ -216,7 +216,7 @@ fn check_function(expr: &Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion> {
     if let Some(function) = expr.downcast_ref::<ScalarFunctionExpr>() {
         let function = function.fun();
         if number_of(function).is_none() && !is_known_scalar(function) && !is_lasting(function) {
-            return plan_err!("{} cannot be kept", function.name());
+            return plan_err!("{} cannot be cached", function.name());
         }
     }
     Ok(TreeNodeRecursion::Continue)

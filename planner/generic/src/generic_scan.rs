@@ -42,7 +42,7 @@ pub(crate) struct Bindings {
     /// Values of the plan parameters, by number.
     pub values: Vec<ScalarValue>,
     pub reader: TableReader,
-    /// Whether a row whose key is named may be read by the short way.
+    /// Whether a row whose key is named may be read by the fast path.
     pub takes_short_way: bool,
 }
 
@@ -87,7 +87,7 @@ impl Relations for GenericCatalog<'_> {
     fn policies(&self, name: &Name) -> Result<Option<AppliedPolicies>, SqlError> {
         let Some(applied) = self.catalog.policies(name)? else { return Ok(None) };
         if applied.aggregate.is_some() {
-            return Err(SqlError::new(INTERNAL_ERROR, "inherited policies are looked up by one statement"));
+            return Err(SqlError::new(INTERNAL_ERROR, "a cached plan cannot look up inherited policies"));
         }
         let within =
             GenericCatalog { catalog: Cow::Owned(self.catalog.within_policy()), found: Arc::clone(&self.found) };
@@ -158,20 +158,20 @@ impl Relations for GenericCatalog<'_> {
 
 /// Routines come and go while a plan is cached, so no call may depend on which of them exist.
 fn no_routines() -> SqlError {
-    SqlError::new(INTERNAL_ERROR, "routines are looked up by one statement")
+    SqlError::new(INTERNAL_ERROR, "a cached plan cannot look up routines")
 }
 
-/// Refuses to look up objects. Their OIDs and names may change while a plan is cached.
+/// Rejects lookups of objects. Their OIDs and names may change while a plan is cached.
 #[derive(Debug)]
 struct Unnamed;
 
 impl Objects for Unnamed {
     fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError> {
-        Err(SqlError::new(INTERNAL_ERROR, format!("{} {name} is looked up by one statement", catalog_type.name())))
+        Err(SqlError::new(INTERNAL_ERROR, format!("a cached plan cannot look up {} {name}", catalog_type.name())))
     }
 
     fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError> {
-        Err(SqlError::new(INTERNAL_ERROR, format!("{} {oid} is named by one statement", catalog_type.name())))
+        Err(SqlError::new(INTERNAL_ERROR, format!("a cached plan cannot name {} {oid}", catalog_type.name())))
     }
 }
 
@@ -207,7 +207,7 @@ impl GenericTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         // Plans for one partition differ from plans for several. The first statement determines the number.
         let Some(bindings) = state.config().get_extension::<Bindings>() else {
-            return internal_err!("a plan that is kept is made without a filling");
+            return internal_err!("a generic scan was planned without bindings");
         };
         let predicates = predicates(state, &self.schema, filters)?;
         let leaf = leaf_of(&self.table, &self.schema, projection)?;
@@ -284,7 +284,7 @@ impl GenericScanExec {
         let predicates = self.bound_predicates(bindings)?;
         // A value that fails only once a row reaches it would tell that a hidden row exists.
         if bindings.reader.hides_rows && predicates.iter().any(has_unfolded_constant) {
-            return internal_err!("a value below a policy is no constant");
+            return internal_err!("a value below a policy is not a constant");
         }
         let (leaf, targets) = bindings.reader.targets(&self.table, &self.leaf, &predicates)?;
         if targets.targets.len().max(1) != self.partitions() {
@@ -316,7 +316,7 @@ impl ExecutionPlan for GenericScanExec {
     }
 
     fn execute(&self, _partition: usize, _context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        internal_err!("a plan that is kept was not filled")
+        internal_err!("a cached plan was executed before it was bound")
     }
 
     fn supports_limit_pushdown(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The keys that tell apart the kept plans of one shape: their other constants, and the settings that planning reads.
+//! The keys that tell apart the cached plans of one shape: their other constants, and the settings that planning reads.
 
 use arrow::array::Array;
 use datafusion::scalar::ScalarValue;

@@ -51,7 +51,7 @@ pub struct Asked<'a> {
     pub base: &'a SessionState,
     /// The cacheable query of a statement that writes; `None` for a query of a client.
     pub change: Option<&'a OutputQuery>,
-    /// Whether a row whose key is named may be read by the short way, which EXPLAIN cannot show.
+    /// Whether a row whose key is named may be read by the fast path, which EXPLAIN cannot show.
     pub takes_short_way: bool,
 }
 
@@ -312,10 +312,10 @@ pub fn has_join(plan: &LogicalPlan) -> Result<bool> {
 }
 
 fn not_kept(why: &str) -> SqlError {
-    SqlError::new(INTERNAL_ERROR, format!("a plan with {why} is not kept"))
+    SqlError::new(INTERNAL_ERROR, format!("a plan with {why} is not cached"))
 }
 
-/// Refuses texts that are part of the plan and may be read as a time while planning: `today` means another day
+/// Rejects strings that are part of the plan and may be read as a time while planning: `today` means another day
 /// tomorrow.
 fn check_clock_words(asked: &Asked, shape: &Shape) -> Result<(), SqlError> {
     let tells_time = |text: &str| {
@@ -332,13 +332,13 @@ fn check_clock_words(asked: &Asked, shape: &Shape) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Refuses times that are read from expressions. A concatenated text or a column may contain such a word, too.
+/// Rejects times that are read from expressions. A concatenated string or a column may contain such a word, too.
 fn check_times(plan: &LogicalPlan) -> Result<()> {
     let check = |expr: &Expr| match expr {
         Expr::ScalarFunction(ScalarFunction { func, args })
             if reads_times(func) && !matches!(args.as_slice(), [Expr::Literal(..)]) =>
         {
-            plan_err!("a time that is read from an expression is not kept")
+            plan_err!("a time that is read from an expression is not cached")
         }
         _ => Ok(TreeNodeRecursion::Continue),
     };

@@ -1,4 +1,4 @@
-//! Parsed and compiled code. The plans of statements are in the gateway's plan cache.
+//! Parsed and compiled routines. The plans of statements are in the gateway's plan cache.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};

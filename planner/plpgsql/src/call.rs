@@ -181,7 +181,7 @@ impl RoutineInterpreter<'_> {
     }
 }
 
-/// One column of all pieces.
+/// Concatenates arrays into one column.
 pub fn joined(pieces: &[Vec<Datum>], place: usize, of: Type) -> Result<Datum, SqlError> {
     let arrays: Vec<&dyn Array> = pieces.iter().map(|piece| piece[place].values.as_ref()).collect();
     Ok(Datum { values: if arrays.is_empty() { new_empty_array(&of.sql.arrow()) } else { concat(&arrays)? }, of })

@@ -24,7 +24,7 @@ impl RoutineInterpreter<'_> {
         if datum.values.null_count() == rows && of.name.is_none() {
             return Ok(Datum { values: new_null_array(&of.sql.arrow(), rows), of });
         }
-        // The cast to a domain would cut a text that an assignment must refuse.
+        // The cast to a domain would truncate a string that an assignment must reject.
         let datum = match of.name.is_some() && of.sql != SqlType::Text && datum.of.sql != of.sql {
             true => self.convert(datum, &Type { sql: of.sql.clone(), name: None })?,
             false if datum.of.is_respelled() && matches!(of.sql, SqlType::Varchar(_) | SqlType::Char(_)) => {

@@ -120,7 +120,7 @@ impl<'e> RoutineInterpreter<'e> {
     }
 }
 
-/// Polls a future on a new stack when nested code has used much of the current one.
+/// Polls a future on a new stack when nested routines have used much of the current one.
 pub fn with_stack<'a, T: 'a>(mut work: BoxFuture<'a, T>) -> BoxFuture<'a, T> {
     Box::pin(std::future::poll_fn(move |context| {
         stacker::maybe_grow(STACK_BYTES_MIN, 2 * STACK_BYTES_MIN, || work.as_mut().poll(context))

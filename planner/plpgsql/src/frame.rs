@@ -28,7 +28,7 @@ pub struct CallFrame {
     pub caught: Option<(SqlError, StepPosition)>,
     /// The running statement.
     pub at: StepPosition,
-    /// The returned rows, as pieces of columns.
+    /// The returned rows, as batches of columns.
     pub rows: Vec<Vec<Datum>>,
     pub memory: Option<MemoryReservation>,
 }

@@ -23,7 +23,7 @@ use crate::executor::{BlockEnd, BlockKind, ProcedureOutput, RoutineInterpreter, 
 use crate::frame::{CallFrame, FrameVariable, ResultRows, VariableValue};
 use crate::raise::{caught, diagnostic};
 
-/// Where execution goes on after a statement.
+/// The control flow after a statement.
 pub(crate) enum StepFlow {
     Next,
     Exit(Option<String>),
@@ -31,7 +31,7 @@ pub(crate) enum StepFlow {
     Return(Option<VariableValue>),
 }
 
-/// The turns of a running loop.
+/// The iterations of a running loop.
 enum Turns<'a> {
     While(Option<&'a Sql>),
     Range { from: i64, step: i64, count: usize },
@@ -326,7 +326,7 @@ impl RoutineInterpreter<'_> {
         })
     }
 
-    /// Sets the variables of a loop for a turn. Returns false behind the last one.
+    /// Sets the variables of a loop for an iteration. Returns false after the last one.
     async fn begin_turn(&mut self, frame: &mut CallFrame, turns: &Turns<'_>, turn: usize) -> Result<bool, SqlError> {
         match turns {
             Turns::While(condition) => return self.holds_if_any(frame, *condition).await,

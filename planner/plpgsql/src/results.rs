@@ -9,7 +9,7 @@ use meridian_proto::SqlType;
 use crate::executor::RoutineInterpreter;
 use crate::frame::{CallFrame, VariableValue};
 
-/// Memory of a piece of a column, besides its values.
+/// Memory of one array of a column, besides its values.
 const PIECE_BYTES: usize = 200;
 
 impl RoutineInterpreter<'_> {

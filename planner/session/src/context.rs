@@ -41,7 +41,7 @@ use crate::plan_cache::PlanCache;
 use crate::write_cache::WriteCache;
 use meridian_planner_generic::generic_scan::ORDER_JOINS;
 
-/// Maximum size of texts that functions create. They may use a quarter of the statements' memory, but never more than
+/// Maximum size of strings that functions create. They may use a quarter of the statements' memory, but never more than
 /// this.
 const MADE_BYTES_MAX: usize = 128 << 20;
 
@@ -59,7 +59,7 @@ pub struct StatementResources {
     /// Threads that compute one statement together.
     pub threads: usize,
     pub data_directory: PathBuf,
-    /// Folder for spilled data; empty at the start.
+    /// Directory for spilled data; empty at the start.
     pub temporary_files: PathBuf,
     pub temporary_bytes_max: u64,
 }
@@ -76,9 +76,9 @@ pub struct GatewayContext {
     pub(crate) base: Arc<SessionState>,
     /// Context for the execution of plans.
     tasks: Arc<TaskContext>,
-    /// Context for plans that store texts, with smaller batches.
+    /// Context for plans that store strings, with smaller batches.
     text_tasks: Arc<TaskContext>,
-    /// Turns for statements that store long texts.
+    /// Permits for statements that store long strings.
     pub(crate) turns: Arc<Semaphore>,
     pub(crate) heavy: Arc<HeavyThreads>,
     pub plans: Arc<PlanCache>,
@@ -93,7 +93,7 @@ pub struct GatewayContext {
     limited: Arc<Mutex<Limited>>,
 }
 
-/// The budget for texts that functions create, beside `memory_bytes` for statements.
+/// The budget for strings that functions create, beside `memory_bytes` for statements.
 #[must_use]
 pub fn string_bytes_max(memory_bytes: usize) -> usize {
     (memory_bytes / 4).min(MADE_BYTES_MAX)
@@ -203,7 +203,7 @@ impl GatewayContext {
         transaction
     }
 
-    /// The execution context for a plan that stores such texts.
+    /// The execution context for a plan that stores such strings.
     pub(crate) fn tasks_for(&self, texts: Texts) -> Arc<TaskContext> {
         Arc::clone(if texts == Texts::None { &self.tasks } else { &self.text_tasks })
     }

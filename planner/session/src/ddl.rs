@@ -112,12 +112,12 @@ impl DdlExecutor<'_> {
             Statement::RefreshMaterialized { name, has_rows } => {
                 Box::pin(self.refresh_materialized(name, *has_rows, cancel)).await
             }
-            _ => Err(SqlError::new(INTERNAL_ERROR, "the statement is no DDL")),
+            _ => Err(SqlError::new(INTERNAL_ERROR, "the statement is not DDL")),
         }
     }
 
-    /// Compiles the DEFAULT, CHECK, key and generated expressions of a table, so that an invalid one is refused now and
-    /// not at the first row.
+    /// Compiles the DEFAULT, CHECK, key and generated expressions of a table, so that an invalid one is rejected now
+    /// and not at the first row.
     fn check_expressions(&self, table: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
         Watch::new(table, &self.session.planning(catalog))?;
         RowMaker::new(Arc::new(table.clone()), vec![], &self.session.planning(catalog)).map(drop)

@@ -1,4 +1,4 @@
-//! Runs statements. A [`Session`] gets texts and parameters from a door of the gateway, and `dispatch` hands each
+//! Runs statements. A [`Session`] gets SQL and parameters from a protocol front end, and `dispatch` hands each
 //! statement to `query`, `dml`, `ddl` or `routines`, within a `transaction`. DDL and routines use `dml`, and
 //! routines use `ddl`. Each borrows the session for its transaction. This crate knows no wire protocol.
 //!

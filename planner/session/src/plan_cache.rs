@@ -74,7 +74,7 @@ struct Seen {
     order: VecDeque<u64>,
 }
 
-/// The types that a client is told for a prepared statement.
+/// The types reported to a client for a prepared statement.
 #[derive(Clone, Debug)]
 pub(crate) struct Description {
     pub tables: Tables,

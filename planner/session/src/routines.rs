@@ -1,5 +1,5 @@
-//! Runs code in the database: functions, procedures, DO blocks and triggers. All of it runs at the gateway, as further
-//! statements of the transaction that caused it.
+//! Runs routines: functions, procedures, DO blocks and triggers. All run at the gateway, as further
+//! statements of the transaction that called them.
 //!
 //! Modules in order; each uses only those above it.
 

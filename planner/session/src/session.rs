@@ -1,4 +1,4 @@
-//! State of one connection: settings, prepared statements, the open transaction. Every door of the gateway executes its
+//! State of one connection: settings, prepared statements, the open transaction. Every protocol front end executes its
 //! statements through a session, one at a time.
 //!
 //! Public methods return boxed futures. An `async fn` is compiled in the crate that awaits it, with all that it awaits.
@@ -56,7 +56,7 @@ pub enum TransactionStatus {
     Idle,
     /// `T`
     Open,
-    /// `E`: everything but ROLLBACK and COMMIT is refused with 25P02.
+    /// `E`: everything but ROLLBACK and COMMIT is rejected with 25P02.
     Failed,
 }
 
@@ -89,7 +89,7 @@ pub struct Session {
     /// Tables that the statement has used; in REPEATABLE READ those of the whole transaction.
     pub(crate) named: NamedTables,
     pub(crate) temporary: Option<Temporary>,
-    /// Whether a workspace of the session was taken, after which it runs no statement.
+    /// Whether pending DDL of the session was aborted, after which it runs no statement.
     pub(crate) is_abandoned: bool,
     pub(crate) cursors: Cursors,
     pub(crate) cursor_locks: CursorLocks,
@@ -371,12 +371,12 @@ impl Session {
         notices.into_iter().filter(|notice| settings.tells(notice.severity)).collect()
     }
 
-    /// All parameters that a client is told when it connects.
+    /// All parameters that are reported to a client when it connects.
     pub fn reported_parameters(&self) -> Vec<(String, String)> {
         self.current_settings().reported()
     }
 
-    /// Parameters that changed since the client was last told their values.
+    /// Parameters that changed since they were last reported to the client.
     pub fn take_changed_parameters(&mut self) -> Vec<(String, String)> {
         self.current_settings().take_changed()
     }
@@ -386,7 +386,7 @@ impl Session {
         self.settings().format(self.transaction.as_ref().map(OpenTransaction::started_us))
     }
 
-    /// The character encoding of the client's texts.
+    /// The character encoding of the client's strings.
     #[must_use]
     pub fn client_encoding(&self) -> Encoding {
         self.settings().client_encoding()

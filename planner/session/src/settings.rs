@@ -162,7 +162,7 @@ pub(crate) fn show_all_columns() -> Vec<OutputColumn> {
     vec![text_column("name"), text_column("setting"), text_column("description")]
 }
 
-/// A result whose columns are texts.
+/// A result whose columns are strings.
 pub(crate) fn texts(
     columns: Vec<OutputColumn>,
     rows: Vec<Vec<String>>,

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
 
-/// How long a client may leave received rows without asking for more. After that, another statement gets the turn.
+/// How long a client may leave received rows without asking for more. After that, another statement gets the permit.
 const UNASKED_MAX: Duration = Duration::from_millis(200);
 /// Bytes of collected rows that need no reservation, so that short results pass beside a full pool.
 const UNRESERVED_BYTES: usize = 1 << 20;
@@ -85,8 +85,8 @@ fn run(plan: Arc<dyn ExecutionPlan>, gateway: &GatewayContext, texts: Texts) -> 
     })
 }
 
-/// Runs a plan with long texts when it gets a turn, since few such plans may run at once. The turn ends with the rows,
-/// or when the client stops asking for more. So a slow client blocks nobody.
+/// Runs a plan with long strings when it gets a permit, since few such plans may run at once. The permit is released
+/// after the last row, or when the client stops asking for more. So a slow client blocks nobody.
 fn in_turn(plan: Arc<dyn ExecutionPlan>, gateway: Arc<GatewayContext>) -> RowStream {
     let begin = async move {
         let permit = Arc::clone(&gateway.turns).acquire_owned().await.map_err(|_| canceled())?;
@@ -103,7 +103,7 @@ fn in_turn(plan: Arc<dyn ExecutionPlan>, gateway: Arc<GatewayContext>) -> RowStr
     stream::once(begin).try_flatten().boxed()
 }
 
-/// The turn of a statement with long texts.
+/// The permit of a statement with long strings.
 struct Turn {
     permit: Mutex<Option<OwnedSemaphorePermit>>,
     /// Number of requests for rows plus number of answers. It is odd while a request is waiting.

@@ -173,7 +173,7 @@ pub(crate) struct Bench {
     pub(crate) environment: Arc<Environment>,
 }
 
-/// The columns of a result, and its rows as texts.
+/// The columns of a result, and its rows as strings.
 pub(crate) type Answer = (Vec<OutputColumn>, Vec<Vec<String>>);
 
 impl Bench {

@@ -34,7 +34,7 @@ pub struct Counters {
     pub connections_open: Counter,
     /// Number of clients that have finished their start-up.
     pub connections: Counter,
-    /// Number of clients that were refused at start-up, for any reason.
+    /// Number of clients that were rejected at start-up, for any reason.
     pub connections_refused: Counter,
     /// Number of started statements.
     pub statements: Counter,

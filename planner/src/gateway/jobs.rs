@@ -125,7 +125,7 @@ async fn execute(context: &Arc<GatewayContext>, job: &Job, lost: &CancellationTo
     };
     cancel.cancel();
     for notice in session.take_notices() {
-        info!(job = %job.id, severity = notice.severity, text = notice.message, "notice of a job");
+        info!(job = %job.id, severity = notice.severity, text = notice.message, "job raised a notice");
     }
     session.close().await;
     ended
@@ -155,11 +155,11 @@ async fn finish(context: &GatewayContext, job: &Job, run: u64, failure: Option<J
         match context.cluster.meta.propose(command, meta_deadline()).await {
             Ok(_) => return,
             Err(refusal @ (Refusal::Unavailable(_) | Refusal::OutcomeUnknown(_))) => {
-                warn!(job = %job.id, run, error = %refusal, "the end of a job is not noted yet");
+                warn!(job = %job.id, run, error = %refusal, "could not record job result; retrying");
                 sleep(PAUSE).await;
             }
             Err(refusal) => {
-                debug!(job = %job.id, run, error = %refusal, "the end of a job was not noted");
+                debug!(job = %job.id, run, error = %refusal, "could not record job result");
                 return;
             }
         }

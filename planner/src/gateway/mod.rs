@@ -1,6 +1,6 @@
-//! The gateway, where clients connect. Its four doors share sessions and authorization: PostgreSQL's protocol (`pg`),
-//! `jobs`, `grpc` and `http`. The last two share a `port`, and run each request as a `call` on `ipc` data.
-//! The `console` shares the port of gRPC and HTTP.
+//! The gateway, where clients connect. Its four front ends share sessions and authorization: PostgreSQL's protocol
+//! (`pg`), `jobs`, `grpc` and `http`. The last two share a `port`, and run each request as a `call` on `ipc` data. The
+//! `console` shares the port of gRPC and HTTP.
 
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 
@@ -104,7 +104,7 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     IS_STORED_NAME.get_or_init(|| Box::new(move |name| has_name(&catalog.current(), name)));
     let (plans, usage) = (Arc::clone(&context.plans), Arc::clone(&context.activity.usage));
     let (locks, activity) = (Arc::clone(&context.locks), Arc::clone(&context.activity));
-    // Transactions that go on after the door has closed may hold advisory locks.
+    // Transactions that go on after the front end has closed may hold advisory locks.
     let ended = CancellationToken::new();
     tokio::spawn(ended.clone().run_until_cancelled_owned(async move { locks.keep_lease(&activity).await }));
     let (notifications, broker) = (Arc::clone(&context.notifications), Arc::clone(&context.notifications));

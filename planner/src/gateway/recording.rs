@@ -1,4 +1,4 @@
-//! The doors' part in the statistics of statements: the values of an execution as SQL, and the end of each interval.
+//! Statement statistics in the front ends: the values of an execution as SQL, and the end of each interval.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Ends the workspaces of access nodes that have restarted or died. Their tables would stay claimed otherwise (R16).
-//! A node that was only paused then ends the sessions that had them (`abandoned.rs` of the session).
+//! Ends the pending DDL of access nodes that have restarted or died. Their tables would stay fenced otherwise (R16).
+//! A node that was only paused then ends the sessions that owned it (`abandoned.rs` of the session).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use meridian_proto::catalog::NodeState;
 use meridian_proto::workspace::Workspace;
 use tracing::debug;
 
-/// Wait before another attempt, when a decision holder or a participant does not answer.
+/// Wait before another attempt, when a commit record's chunk or a participant does not answer.
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) async fn end_abandoned(context: Arc<GatewayContext>) {
@@ -20,7 +20,7 @@ pub(super) async fn end_abandoned(context: Arc<GatewayContext>) {
         let ended =
             futures::future::join_all(abandoned.iter().map(|oid| context.transactions.end_workspace(*oid))).await;
         for error in ended.into_iter().filter_map(Result::err) {
-            debug!(%error, "an abandoned workspace is not ended yet");
+            debug!(%error, "could not resolve abandoned pending DDL");
         }
         tokio::time::sleep(PAUSE).await;
     }

@@ -12,7 +12,7 @@ pub struct Mode {
     pub of_transaction: bool,
 }
 
-/// A session's wish for a lock.
+/// A session's request for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request {
     pub pid: i32,
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_latest_request_of_a_circle_gives_up() {
+    fn deadlock_aborts_only_the_latest_request() {
         let mode = Mode { is_shared: false, of_transaction: false };
         let request = |pid, number, asked_us| Request { pid, key: Key { number, ..Key::default() }, mode, asked_us };
         let held = [1, 2, 3].map(|pid| request(pid, pid.into(), 0).listed(AdvisoryState::Granted));

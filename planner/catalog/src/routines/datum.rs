@@ -167,7 +167,7 @@ impl Type {
     /// Whether an assignment to a type needs SQL's cast, since the value's text would give another result.
     pub fn is_assigned_by_cast(&self, to: &Self) -> bool {
         let [from, wanted] = [self, to].map(|of| types::Type::of_sql(&of.sql).0);
-        // A cast would cut a text that an assignment must refuse.
+        // A cast would truncate a string that an assignment must reject.
         let is_cast = |of: &types::Type| !of.innermost().is_string() && of.innermost().composite().is_none();
         let has_cast = context_of(&from, &wanted).is_some_and(|first| first <= Context::Assignment);
         let has_cast = has_cast && to.sql.record().is_none();

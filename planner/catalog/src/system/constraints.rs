@@ -1,5 +1,5 @@
-//! Keys, conditions, references and indexes, as `pg_constraint`, `pg_index`, `pg_indexes` and `information_schema` tell
-//! of them, and as SQL that would make them again.
+//! Keys, checks, foreign keys and indexes, as `pg_constraint`, `pg_index`, `pg_indexes` and `information_schema` show
+//! them, and as SQL that recreates them.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::relations::{is_index, schemas};
 use super::values::{Named, Value, yes_or_no};
 use crate::statement_catalog::StatementCatalog;
 
-/// A constraint with what it stands in.
+/// A constraint with its table and catalog.
 struct Held<'a> {
     catalog: &'a StatementCatalog,
     tables: &'a [Arc<Table>],

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_word_of_the_file_is_understood() {
+    fn all_relation_definitions_parse() {
         let text = include_str!("relations.txt");
         let lines = || text.lines().filter(|line| !line.starts_with('#'));
         assert_eq!(definitions().len(), lines().filter(|line| !line.starts_with(' ')).count());

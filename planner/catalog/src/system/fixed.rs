@@ -9,7 +9,7 @@ use arrow::datatypes::DataType;
 use super::definitions;
 use super::values::{Named, Value};
 
-/// A row of the file: the texts of its values with the names of their columns.
+/// A row of the file: its unparsed values with the names of their columns.
 type Texts = Vec<(&'static str, &'static str)>;
 
 static ROWS: LazyLock<HashMap<&'static str, Vec<Texts>>> = LazyLock::new(|| parse(include_str!("rows.txt")));

@@ -1,4 +1,4 @@
-//! Indexes, also those of keys, as `pg_index` and `pg_get_indexdef` tell of them.
+//! Indexes, also those of keys, as `pg_index` and `pg_get_indexdef` show them.
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_binder::types::{Category, Type};

@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn types_are_told_in_postgresqls_words() {
+    fn type_descriptions_match_postgresql() {
         let list = column(&SqlType::Array(Box::new(SqlType::Int4)), None);
         assert_eq!((data_type(&list).as_str(), short_name(&list)), ("ARRAY", "_int4"));
         let varchar = column(&SqlType::Varchar(Some(5)), None);

@@ -78,7 +78,7 @@ pub(super) struct RelationRow {
     pub owner_name: String,
     /// Privileges as `aclitem`s; `None` if nobody has changed them.
     pub access: Option<Vec<String>>,
-    /// Of a table: whether it has indexes, and how many CHECK constraints.
+    /// Whether a table has indexes, and its number of CHECK constraints.
     pub has_indexes: bool,
     pub checks: usize,
     /// OID of the access method, if the relation is an index.
@@ -90,7 +90,7 @@ pub(super) struct RelationRow {
     pub has_triggers: bool,
     pub has_row_security: bool,
     pub forces_row_security: bool,
-    /// The estimated rows of a table that was surveyed.
+    /// The estimated rows of a table that was analyzed.
     pub rows: Option<i64>,
 }
 
@@ -241,12 +241,12 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
     relations
 }
 
-/// The estimated rows of a table; `None` before its first survey.
+/// The estimated rows of a table; `None` before it is first analyzed.
 pub(super) fn estimate_of(catalog: &StatementCatalog, table: &Table) -> Option<i64> {
     catalog.surveyor.statistics.of(table).map(|known| known.rows.round() as i64)
 }
 
-/// The OID by which clients know a view. That of a materialized view is the OID of its table.
+/// The OID by which clients know a view. A materialized view has the OID of its table.
 pub(super) fn relation_of(view: &Object) -> u32 {
     view.materialized().map_or(view.oid, |of| of.table.0)
 }

@@ -1,4 +1,4 @@
-//! Roles, their memberships and privileges, as the catalogs tell of them.
+//! Roles, their memberships and privileges, as the catalogs show them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::values::{Named, Value, yes_or_no};
 use crate::actor::{role_id, role_name};
 use crate::statement_catalog::StatementCatalog;
 
-/// What PostgreSQL shows in place of a password.
+/// PostgreSQL's placeholder for a password.
 const HIDDEN: &str = "********";
 
 /// All roles, predefined ones included.

@@ -74,7 +74,7 @@ async fn read(meta: MetaClient, oid: u32, sequence: Sequence) -> Result<Vec<Row>
 async fn position(meta: &MetaClient, oid: u32, sequence: &Sequence) -> Result<(i64, bool), SqlError> {
     let (reply, _) = meta.propose(Command::AdvanceSequence { oid, count: 0 }, Instant::now() + META_TIMEOUT).await?;
     let Reply::Sequence(next) = reply else {
-        return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no position"));
+        return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no sequence position"));
     };
     let Sequence { start, increment, min, max, .. } = *sequence;
     Ok(match next.first.checked_sub(increment) {

@@ -1,4 +1,4 @@
-//! Sequences as the catalogs tell of them.
+//! Sequences as the catalogs show them.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `pg_stats`: what the planner knows about the columns of the tables that a role may read.
+//! `pg_stats`: the planner's statistics on the columns of the tables that a role may read.
 
 use arrow::array::{Array, RecordBatch};
 use datafusion::common::Result;

@@ -119,7 +119,7 @@ pub(super) fn batch(definition: &Definition, rows: &[Named]) -> Result<RecordBat
     Ok(RecordBatch::try_new(Arc::clone(&definition.arrow), columns)?)
 }
 
-/// One column of the rows. Most are all numbers or all texts, and need no `ScalarValue` for each row.
+/// One column of the rows. Most are all numbers or all strings, and need no `ScalarValue` for each row.
 fn array(column: &ColumnDefinition, rows: &[Named]) -> Result<ArrayRef> {
     let (data_type, otherwise) = (column.column_type.arrow(), nothing(column));
     let named = rows.iter().map(|row| row.iter().find(|(name, _)| *name == column.name));

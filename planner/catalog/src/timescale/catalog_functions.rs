@@ -76,7 +76,7 @@ enum Returns {
     Void,
     /// A text, or a record as text.
     Record,
-    /// The rows of a set, as an array of texts.
+    /// The rows of a set, as an array of strings.
     List,
 }
 

@@ -55,7 +55,7 @@ impl StatementCatalog {
         }
         match self.change_now(Command::DropChunks { table: table.id, chunks }).await? {
             Reply::Chunks(dropped) => Ok(dropped),
-            other => Err(SqlError::new(INTERNAL_ERROR, format!("dropped chunks came to {other:?}"))),
+            other => Err(SqlError::new(INTERNAL_ERROR, format!("unexpected drop_chunks result: {other:?}"))),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Views of the nodes, of the copies of chunks, and of their moves and damage. Also the layouts of hypertables, and
+//! Views of the nodes, of the replicas of chunks, and of their moves and damage. Also the layouts of hypertables, and
 //! the experimental view of policies.
 
 use std::sync::Arc;

@@ -76,7 +76,7 @@ pub(crate) fn information_table(catalog: &StatementCatalog, name: &str) -> Optio
     }))
 }
 
-/// Refuses the view of TimescaleDB that has no meaning here.
+/// Rejects the view of TimescaleDB that has no meaning here.
 pub(crate) fn check_provided(schema: Option<&str>, name: &str) -> Result<(), SqlError> {
     if (schema, name) != (Some(TIMESCALEDB_INFORMATION), "stat_chunk_activity") {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The view of how far each continuous aggregate is stored.
+//! The view of the watermarks of continuous aggregates.
 
 use datafusion::scalar::ScalarValue;
 use meridian_proto::SqlType::{self, Int8, Text, Timestamptz};

@@ -83,7 +83,7 @@ fn after_clock(value: &[u8]) -> Option<&[u8]> {
     matches!(zone, [] | [b'Z'] | [b'+' | b'-', _, _] | [b'+' | b'-', _, _, b':', _, _]).then_some(zone)
 }
 
-/// Rewrites the spellings of times that PostgreSQL's parser refuses, or reads otherwise than their writers mean.
+/// Rewrites the spellings of times that PostgreSQL's parser rejects, or reads otherwise than their writers mean.
 pub(super) fn respelled(value: &[u8], order: Option<DateOrder>) -> Cow<'_, [u8]> {
     let mut value = Cow::Borrowed(value);
     if is_iso(&value) {

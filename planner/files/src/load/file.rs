@@ -86,7 +86,7 @@ impl LoadFile {
         Ok(file)
     }
 
-    /// How the file is read, such as `UTF-8, delimiter ';', header in line 3`.
+    /// The file's detected format, such as `UTF-8, delimiter ';', header in line 3`.
     #[must_use]
     pub fn description(&self) -> String {
         let Some(layout) = &self.layout else { return "Parquet".to_owned() };

@@ -25,7 +25,7 @@ pub(super) struct ReadingEvidence {
 pub(super) struct ColumnInference<'a> {
     pub file: &'a LoadFile,
     pub column: &'a FileColumn,
-    /// Of this file, and of all files.
+    /// Evidence from this file, and from all files.
     pub evidence: [ReadingEvidence; 2],
     pub options: &'a LoadOptions,
     pub notes: &'a mut BTreeSet<String>,

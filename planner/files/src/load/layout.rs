@@ -303,7 +303,7 @@ fn find_top<'a>(rows: &'a [TextRecord], options: &LoadOptions) -> io::Result<(&'
     let top = &rows[index];
     let is_row = |row: &&TextRecord| row.used_width() > 1 && !row.bytes.starts_with(b"#");
     let above: Vec<_> = rows[..index].iter().filter(is_row).collect();
-    // Among texts alone, nothing but their shape tells a title from the first rows.
+    // Among strings alone, nothing but their shape tells a title from the first rows.
     let may_be_data = match typed.is_empty() {
         true => above.len() > rows.len() - index - 1 || above.iter().any(|row| row.cells.len() == width),
         false => above.iter().filter(|row| is_typed(row.cell(0).0)).count() > 1,

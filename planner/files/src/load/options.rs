@@ -1,4 +1,4 @@
-//! What a user can say in place of the inference.
+//! Options that override the inference.
 
 use meridian_pgtypes::Format;
 use meridian_pgtypes::date_style::DateOrder;

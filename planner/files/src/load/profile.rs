@@ -1,4 +1,4 @@
-//! What all values of a column have in common. Dates are tried with COPY's own parser.
+//! The properties that all values of a column share. Dates are tried with COPY's own parser.
 
 use std::collections::BTreeSet;
 

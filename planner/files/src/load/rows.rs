@@ -29,7 +29,7 @@ use super::record::{CellKind, TextRecord};
 use super::row_batch::{BATCH_BYTES, RowBatch, RowSpan, WINDOW_BYTES};
 use super::target::TargetColumn;
 
-/// How the values of one column are read.
+/// The conversion of one column's values.
 pub(super) struct ColumnConversion {
     pub position: usize,
     pub target: TargetColumn,

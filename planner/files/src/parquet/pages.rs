@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_gives_its_largest_claim() {
+    fn a_header_gives_its_largest_declared_size() {
         assert_eq!(claimed_bytes(b"\x15\x00\x15\xfe\xff\xff\xff\x0f\x15\x10"), Some(i32::MAX as u64));
         assert_eq!(claimed_bytes(b"\x15\x04\x15\x10\x15\x10\x4c\x15\x80\x10"), Some(8192));
         assert_eq!(claimed_bytes(b"\x15\x04\x15\x10\x15\x10\x15\x03\x3c\x15\x80\x10"), Some(8192));

@@ -328,7 +328,7 @@ pub(crate) fn referring_to_column(
     found
 }
 
-/// Refuses changes of columns that determine the layout of chunks and their files: dimensions, and columns in the
+/// Rejects changes of columns that determine the layout of chunks and their files: dimensions, and columns in the
 /// compression settings.
 pub(crate) fn check_no_dimension(table: &Table, id: ColumnId, name: &str, what: &str) -> Result<(), SqlError> {
     let Some(hypertable) = table.hypertable() else { return Ok(()) };
@@ -346,7 +346,7 @@ pub(crate) fn check_no_dimension(table: &Table, id: ColumnId, name: &str, what: 
     Ok(())
 }
 
-/// Renames a column in the texts of conditions, which refer to columns by name.
+/// Renames a column in the SQL of conditions, which refer to columns by name.
 fn rename_in_texts(table: &mut Table, id: ColumnId, from: &str, to: &str) -> Result<(), SqlError> {
     let renamed = |text: &str| meridian_planner_syntax::statements::constraints::renamed(text, from, to);
     for constraint in table.constraints.iter_mut().filter(|constraint| depends_on(constraint, id, from)) {

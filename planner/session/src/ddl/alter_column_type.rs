@@ -85,7 +85,7 @@ impl DdlExecutor<'_> {
         Ok(retyped)
     }
 
-    /// Refuses values that need an explicit cast. The UPDATE reports all other errors of the expression.
+    /// Rejects values that need an explicit cast. The UPDATE reports all other errors of the expression.
     fn check_assignable(
         &self,
         table: &Table,

@@ -68,7 +68,7 @@ impl DdlExecutor<'_> {
             Box::pin(self.change_one(before.id, action, cancel)).await?;
         }
         let (after, _) = self.session.definition(before.id).await?;
-        // A statement by itself needs no claim to add or rename a column, since nothing is written before its commit.
+        // A statement by itself needs no fence to add or rename a column, since nothing is written before its commit.
         let is_used_later = !self.session.is_alone() && after.schema.columns != before.schema.columns;
         if is_used_later || before.schema.is_narrowed_by(&after.schema) {
             self.session.store_columns(before.id, cancel).await?;

@@ -1,4 +1,4 @@
-//! CREATE and ALTER of composite types, and the stored texts that follow a type to its new name.
+//! CREATE and ALTER of composite types, and the stored SQL that follows a type to its new name.
 //!
 //! Tables hold the fields of a value by position. So a type that columns have can only gain attributes at its end.
 
@@ -67,7 +67,7 @@ impl DdlExecutor<'_> {
                 attributes.push(typed(Column { id, ..new.column.clone() }, new.user_type.as_ref(), object, catalog)?);
                 check_size(&attributes, catalog)?;
                 check_unbuilt(object, catalog)?;
-                // A key compares the texts, so the new field must have only one for each value.
+                // A key compares the strings, so the new field must have only one for each value.
                 if !attributes.last().is_some_and(|added| has_one_spelling(&catalog.type_of(added))) {
                     check_unused(object, catalog, |table, column| is_compared(table, column.id))?;
                 }
@@ -123,7 +123,7 @@ impl DdlExecutor<'_> {
             _ => None,
         };
         let mut views: Vec<_> = before.objects().into_iter().filter_map(bound).collect();
-        // A view can only be bound once the views below it have their new texts.
+        // A view can only be bound once the views below it have their new SQL.
         views.sort_by_key(|(height, ..)| *height);
         for (_, of, view) in views {
             let after = self.session.describing_catalog(false).await?;
@@ -154,7 +154,7 @@ impl DdlExecutor<'_> {
         self.detach_code(&|ddl, code| ddl.has_broken_code(code, before), &what, cascades).await
     }
 
-    /// Drops the attributes that have a type, or refuses. The types among `dropped` go anyway.
+    /// Drops the attributes that have a type, or fails. The types among `dropped` are dropped anyway.
     pub(super) async fn detach_attributes(
         &mut self,
         object: &Object,
@@ -232,7 +232,7 @@ fn check_size(attributes: &[Column], catalog: &StatementCatalog) -> Result<(), S
     Err(SqlError::new(TOO_MANY_COLUMNS, format!("a composite type can have at most {FIELDS_MAX} fields in all")))
 }
 
-/// Refuses a change if a column that passes the test has the type within its values.
+/// Rejects a change if a column that passes the test has the type within its values.
 fn check_unused(
     object: &Object,
     catalog: &StatementCatalog,
@@ -246,7 +246,7 @@ fn check_unused(
     Ok(())
 }
 
-/// Refuses another number of attributes if a stored text builds a value of the type, field by field.
+/// Rejects another number of attributes if stored SQL builds a value of the type, field by field.
 fn check_unbuilt(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
     let has_default = |column: &Column| column.default.is_some() && has(column, object, catalog);
     let mut types = catalog.objects();

@@ -117,7 +117,7 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
     Ok(made)
 }
 
-/// Refuses the columns of a key or an index if one of them has no equality.
+/// Rejects the columns of a key or an index if one of them has no equality.
 pub(crate) fn check_sortable(table: &Table, columns: &[ColumnId]) -> Result<(), SqlError> {
     if columns.iter().filter_map(|id| table.schema.column(*id)).all(|column| column.sql_type != SqlType::Json) {
         return Ok(());
@@ -126,7 +126,7 @@ pub(crate) fn check_sortable(table: &Table, columns: &[ColumnId]) -> Result<(), 
     Err(SqlError::new(UNDEFINED_OBJECT, message).with_hint("Use jsonb."))
 }
 
-/// Refuses the columns of a key if one has a composite type whose equal values may be stored as different texts.
+/// Rejects the columns of a key if one has a composite type whose equal values may be stored as different strings.
 pub(crate) fn check_spelling(table: &Table, columns: &[ColumnId], catalog: &StatementCatalog) -> Result<(), SqlError> {
     columns.iter().filter_map(|id| table.schema.column(*id)).try_for_each(|of| check_one_spelling(&catalog.type_of(of)))
 }
@@ -161,7 +161,7 @@ pub(crate) fn foreign_to_hypertable(table: &Table) -> SqlError {
     )
 }
 
-/// Refuses a foreign key whose values cannot be compared with those of its key.
+/// Rejects a foreign key whose values cannot be compared with those of its key.
 fn check_comparable(
     own: (&Table, &[ColumnId]),
     key: (&Table, &[ColumnId]),

@@ -1,5 +1,5 @@
 //! CREATE TABLE and CREATE TABLE AS. A statement by itself is one catalog entry. Within a transaction the table is
-//! created in the workspace, where it takes rows, and gets its name at the commit.
+//! created as pending DDL, where it takes rows, and gets its name at the commit.
 
 use std::sync::Arc;
 
@@ -154,7 +154,7 @@ impl DdlExecutor<'_> {
         let (_, view) = self.session.propose_private(Command::CreateTable(create)).await?;
         let stored = view
             .table_by_name(&namespace, &name)
-            .ok_or_else(|| Refusal::Aborted("its workspace was closed".to_owned()))?;
+            .ok_or_else(|| Refusal::Aborted("its pending DDL was discarded".to_owned()))?;
         (table.id, table.group, table.created) = (stored.id, stored.group, stored.created);
         let first =
             if table.constraints.is_empty() { 0 } else { self.session.allocate_oids(table.constraints.len()).await? };

@@ -85,14 +85,14 @@ impl DdlExecutor<'_> {
         check_free(name, catalog)?;
         self.wait_until_alone(&template, false, catalog, cancel).await?;
         if let Some(locale) = options.collations.iter().find(|locale| !orders_by_bytes(locale)) {
-            let message = format!("texts are ordered by their bytes, as with locale \"C\", and not by \"{locale}\"");
+            let message = format!("strings are ordered bytewise, as with locale \"C\", and not by \"{locale}\"");
             self.session.notice("WARNING", WARNING, message);
         }
         let workspace = self.session.gateway.transactions.open_workspace(self.session.gateway.node).await?;
         let mut database = Database { builder: Some(workspace.oid()), ..Database::new(DatabaseId::default(), name) };
         set_options(&mut database, options);
         let built = self.build_database(database, owner, template.id, cancel).await;
-        // An unfinished database goes with the workspace, and leaves its name free.
+        // An unfinished database is dropped with the pending DDL, which frees its name.
         workspace.close().await;
         built
     }
@@ -109,7 +109,7 @@ impl DdlExecutor<'_> {
         let snapshot = StatementSnapshot { ts, version, view, command, unseen: command };
         let create = Command::CreateDatabase { database: Box::new(database), owner, template };
         let (Reply::Oid(oid), view) = self.session.propose_private(create).await? else {
-            return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no OID"));
+            return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no OID"));
         };
         self.copy_rows(&snapshot, &view.of_database(DatabaseId(oid)), cancel).await?;
         self.alter_database(DatabaseId(oid), cancel, |database| database.builder = None).await
@@ -149,7 +149,7 @@ impl DdlExecutor<'_> {
         let deadline = Instant::now() + LEAVE_WAIT;
         loop {
             match self.propose(Command::DropDatabase(database.id), cancel).await {
-                // A job, or a session that has just ended, may still claim a table.
+                // A job, or a session that has just ended, may still fence a table.
                 Err(busy) if busy.sqlstate == SERIALIZATION_FAILURE && Instant::now() < deadline => {}
                 dropped => return dropped.map(drop),
             }
@@ -157,7 +157,7 @@ impl DdlExecutor<'_> {
         }
     }
 
-    /// Changes a database as it is now, again if somebody else has changed it meanwhile.
+    /// Changes a database's current definition, and retries after a concurrent change.
     pub(super) async fn alter_database(
         &mut self,
         id: DatabaseId,

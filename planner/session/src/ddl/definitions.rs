@@ -110,7 +110,7 @@ impl DdlExecutor<'_> {
         columns: &[String],
         naming: Option<Naming<'_>>,
     ) -> Result<(), SqlError> {
-        // A view can only be bound once the views below it have their new texts.
+        // A view can only be bound once the views below it have their new SQL.
         readers.sort_by_cached_key(|reader| height(&reader.query));
         for reader in readers {
             let after = within_view(&self.session.describing_catalog(false).await?);

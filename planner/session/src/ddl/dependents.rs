@@ -1,5 +1,5 @@
-//! Objects that depend on others: views on relations, foreign keys on keys, columns on types and sequences. They refuse
-//! a DROP, or go with it under CASCADE.
+//! Objects that depend on others: views on relations, foreign keys on keys, columns on types and sequences. They block
+//! a DROP, or are dropped too under CASCADE.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ impl DdlExecutor<'_> {
         self.dropped_oids.extend(tables.iter().map(|table| table.id.0));
         for table in tables {
             let (catalog, what) = (self.session.describing_catalog(false).await?, format!("table {}", table.name));
-            // A materialized view may have gone with an earlier table.
+            // A materialized view may have been dropped with an earlier table.
             if catalog.overlay.dropped.contains(&table.id) {
                 continue;
             }
@@ -144,7 +144,7 @@ impl DdlExecutor<'_> {
         })
     }
 
-    /// Empties a schema for its DROP, or refuses.
+    /// Empties a schema for its DROP, or fails.
     pub(super) async fn drop_members(
         &mut self,
         schema: &str,
@@ -266,7 +266,7 @@ impl DdlExecutor<'_> {
     }
 }
 
-/// Refuses a new definition with which a view would read itself.
+/// Rejects a new definition with which a view would read itself.
 pub(crate) fn check_no_cycle(view: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
     let mut readers = vec![Arc::new(view.clone())];
     while let Some(reader) = readers.pop() {

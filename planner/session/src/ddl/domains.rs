@@ -152,7 +152,7 @@ impl DdlExecutor<'_> {
         Ok(())
     }
 
-    /// Drops the domains and columns of a type, and the definitions that cast to it, or refuses.
+    /// Drops the domains and columns of a type, and the definitions that cast to it, or fails.
     pub(super) async fn detach_type(
         &mut self,
         object: &Object,
@@ -211,7 +211,7 @@ fn check_free(domain: &Table, name: &str) -> Result<(), SqlError> {
     place_of(domain, name).map_or(Ok(()), |_| Err(SqlError::new(DUPLICATE_OBJECT, message())))
 }
 
-/// The refusal of a change that stored values of a type would have to follow.
+/// The error for a change that stored values of a type would have to follow.
 pub(crate) fn used_by(name: &str, table: &Table, column: &Column) -> SqlError {
     SqlError::unsupported(format!(
         "cannot alter type \"{name}\" because column \"{}.{}\" uses it",

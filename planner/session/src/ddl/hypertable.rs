@@ -65,7 +65,7 @@ impl DdlExecutor<'_> {
             let message = format!("adding not-null constraint to column \"{}\"", call.time_column);
             self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
-        // A chunk with the transaction's stages must last until the commit, so a new table takes this one's place.
+        // A chunk with the transaction's write intents must last until the commit, so a new table replaces it.
         if has_rows
             || self.session.has_written_to(table.id)
             || call.migrate_data && !catalog.overlay.created.contains(&table.id)
@@ -123,7 +123,7 @@ impl DdlExecutor<'_> {
         Ok(())
     }
 
-    /// The options of CREATE TABLE with no more copies than there are data nodes, so that a dump fits any cluster.
+    /// The options of CREATE TABLE with no more replicas than data nodes, so that a dump fits any cluster.
     fn fit_copies(&mut self, options: &Options, table: &Name) -> Options {
         let nodes =
             self.session.gateway.cluster.catalog.current().data_nodes().filter(|of| !of.standing.is_draining).count();
@@ -146,7 +146,7 @@ impl DdlExecutor<'_> {
         options
     }
 
-    /// Gives an empty table its dimensions at once. Within a transaction, the table must be one of the workspace.
+    /// Gives an empty table its dimensions at once. Within a transaction, the table must be in the pending DDL.
     pub(super) async fn partition(
         &mut self,
         call: &HypertableCall,
@@ -157,7 +157,7 @@ impl DdlExecutor<'_> {
         catalog.check_table_owner(&table)?;
         let mut command = command_of(call, &table, self.session.settings().replication_factor())?;
         command.indexes = self.default_indexes(call, &table, &catalog).await?;
-        // A table of the workspace gets all its constraints with the commit.
+        // A table in the pending DDL gets all its constraints with the commit.
         if self.session.transaction.is_some() && !command.indexes.is_empty() {
             table.constraints.append(&mut command.indexes);
             self.session.keep_table(table.clone())?;
@@ -186,7 +186,7 @@ impl DdlExecutor<'_> {
     ) -> Result<Reply, SqlError> {
         let gateway = Arc::clone(&self.session.gateway);
         let cluster = &gateway.cluster;
-        // A table of the open transaction has its name in the workspace.
+        // A table of the open transaction has its name in the pending DDL.
         let stored = cluster.catalog.current().table(table.id).cloned();
         for _ in 0..SEAL_TRIES_MAX {
             check(cancel)?;
@@ -224,7 +224,7 @@ impl DdlExecutor<'_> {
         Err(SqlError::new(SERIALIZATION_FAILURE, message))
     }
 
-    /// Shows the transaction the dimensions that its new table has got in the workspace.
+    /// Shows the transaction the dimensions that its new table has got in the pending DDL.
     fn adopt_dimensions(&mut self, table: &Table, view: &CatalogView) -> Result<(), SqlError> {
         let Some(stored) = view.table(table.id) else { return Ok(()) };
         let compression = table.hypertable().and_then(|hypertable| hypertable.compression.clone());

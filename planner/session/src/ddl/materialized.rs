@@ -76,7 +76,7 @@ impl DdlExecutor<'_> {
         self.empty_tables(std::slice::from_ref(&table), cancel).await?;
         let mut query = Object::clone(catalog.query_of(table.id).ok_or_else(|| name.not_found())?);
         if has_rows {
-            // The query may call its owner's code, which must not get the privileges of a superuser who refreshes.
+            // The query may call its owner's routines, which must not get the privileges of a superuser who refreshes.
             let owner = role_name(&catalog.view, catalog.view.access(query.oid).owner);
             let before = owner.map(|owner| self.session.switch_role(owner));
             let filled = self.store_result(&table, view_in(&mut query)?, cancel).await;

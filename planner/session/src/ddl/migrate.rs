@@ -35,7 +35,7 @@ impl DdlExecutor<'_> {
         if call.migrate_data {
             self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, "migrating data to chunks");
         }
-        // R17: the claim keeps out rows that the copy would miss.
+        // R17: the fence keeps out rows that the copy would miss.
         self.session.lock_for_drop(&[Arc::new(old.clone())], cancel).await?;
         self.session.lock_table(old.id, None, cancel).await?;
         self.session.store_columns(old.id, cancel).await?;

@@ -80,7 +80,7 @@ impl DdlExecutor<'_> {
             _ => None,
         };
         let mut callers: Vec<_> = before.objects().into_iter().filter_map(bound).collect();
-        // A view can only be bound once the views below it have their new texts.
+        // A view can only be bound once the views below it have their new SQL.
         callers.sort_by_cached_key(|(query, ..)| height(query));
         for (mut meant, view, object) in callers {
             if let Some(RoutineRename { oid, to, .. }) = rename {

@@ -229,7 +229,7 @@ impl DdlExecutor<'_> {
         Ok(())
     }
 
-    /// Changes a role as it is now, again if somebody else has changed it meanwhile.
+    /// Changes a role's current definition, and retries after a concurrent change.
     pub(super) async fn alter_role(
         &mut self,
         id: RoleId,

@@ -1,4 +1,4 @@
-//! Objects that call a routine: triggers, views, and the expressions of tables. The last two store texts, which name
+//! Objects that call a routine: triggers, views, and the expressions of tables. The last two store SQL, which names
 //! the routine with its schema.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::code_expressions::CodeExpression;
 use super::overloads::{RoutineRename, call_places, would_change};
 
 impl DdlExecutor<'_> {
-    /// Drops what calls a routine, or refuses.
+    /// Drops the objects that call a routine, or fails.
     pub(super) async fn detach_routine(
         &mut self,
         object: &Object,
@@ -109,7 +109,7 @@ impl DdlExecutor<'_> {
         Ok(())
     }
 
-    /// Drops the routines whose parameters or results have the type of a relation or a user's type, or refuses.
+    /// Drops the routines whose parameters or results have the type of a relation or a user's type, or fails.
     pub(super) async fn remove_routines_of_type(
         &mut self,
         (namespace, name): (&str, &str),

@@ -65,7 +65,7 @@ impl DdlExecutor<'_> {
         }
     }
 
-    /// A wrong name or value is told now, not at the next login. Returns `None` for DEFAULT.
+    /// A wrong name or value is reported now, not at the next login. Returns `None` for DEFAULT.
     fn value_to_store(&self, name: &str, value: Option<&SetValue>) -> Result<Option<String>, SqlError> {
         let mut scratch = self.session.settings().clone();
         let value = match value {

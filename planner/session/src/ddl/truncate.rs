@@ -1,4 +1,4 @@
-//! TRUNCATE. Each chunk gets one deletion of all its rows, so the statement can be rolled back like a DELETE.
+//! TRUNCATE. Each chunk gets one tombstone for all its rows, so the statement can be rolled back like a DELETE.
 
 use std::sync::Arc;
 

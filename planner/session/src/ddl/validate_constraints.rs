@@ -1,5 +1,5 @@
-//! Proves that the existing rows of a table satisfy a new constraint. The table is claimed first, so no row can come
-//! that was checked by the old definition (R17, R18).
+//! Validates that the existing rows of a table satisfy a new constraint. The table is fenced first, so no row can
+//! arrive that was checked by the old definition (R17, R18).
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
@@ -83,7 +83,7 @@ impl DdlExecutor<'_> {
         error.map_or(Ok(()), |error| Err(error.about(table, Some(name))))
     }
 
-    /// Claims the table that a new foreign key refers to. Others do not know the key yet, and would delete referenced
+    /// Fences the table that a new foreign key refers to. Others do not know the key yet, and would delete referenced
     /// rows.
     pub(super) async fn hold_referenced(&mut self, table: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
         self.session.lock_table(table, None, cancel).await?;

@@ -206,7 +206,7 @@ impl ConstraintChecker {
         }
     }
 
-    /// Makes schema changes wait for this transaction, as if it had staged these rows already.
+    /// Makes schema changes wait for this transaction, as if it had write intents for these rows already.
     pub(crate) async fn announce(&mut self, table: &Arc<Table>, rows: &RecordBatch) -> Result<(), SqlError> {
         let first = rows.slice(0, 1);
         for (chunk, _) in

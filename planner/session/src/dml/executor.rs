@@ -28,7 +28,7 @@ impl WriteExecutor<'_> {
         self.session.write_state_mut().queues_foreign_keys = true;
     }
 
-    /// Gives a statement a new number after its code has run, so that its checks see the code's rows.
+    /// Gives a statement a new number after its routines have run, so that its checks see their rows.
     pub(super) fn renew(&mut self, snapshot: &mut StatementSnapshot) {
         if self.session.code_context().has_run_code
             && let Some(open) = &mut self.session.transaction

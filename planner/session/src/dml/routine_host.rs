@@ -1,4 +1,4 @@
-//! All that writes need of triggers and functions.
+//! The interface through which writes call triggers and functions.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub(crate) trait RoutineHost {
 
     fn code_context(&self) -> CodeContext<'_>;
 
-    /// Opens a transaction that ends with the statement, unless one is open. The statement's code may use it too.
+    /// Opens a transaction that ends with the statement, unless one is open. The statement's routines may use it too.
     fn open_shared_transaction(&mut self);
 
     /// Ends such a transaction after the last batch of a COPY.
@@ -59,13 +59,13 @@ pub(crate) trait RoutineHost {
     /// Whether a trigger or its condition may read or write a table.
     fn may_reach(&self, trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool;
 
-    /// Whether volatile code names a table, also through other routines, views and triggers, or has dynamic SQL.
+    /// Whether a volatile routine names a table, also through other routines, views and triggers, or has dynamic SQL.
     fn reads_table(&self, code: RowCode<'_>, table: &Table, catalog: &StatementCatalog) -> bool;
 
     fn effects_of(&self, code: RowCode<'_>, catalog: &StatementCatalog) -> CodeEffects;
 }
 
-/// The side effects that volatile code may have.
+/// The side effects that a volatile routine may have.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CodeEffects {
     None,
@@ -74,7 +74,7 @@ pub(crate) enum CodeEffects {
     Writes,
 }
 
-/// Code that runs for each row of a write.
+/// A trigger, routine or expression that runs for each row of a write.
 #[derive(Clone, Copy)]
 pub(crate) enum RowCode<'a> {
     Trigger(&'a Trigger),
@@ -87,7 +87,7 @@ pub(crate) enum RowCode<'a> {
 /// The rows that a statement has read and is about to replace; `None` for any row of the table.
 pub(crate) type PendingRows = (TableId, Option<Arc<PendingSet>>);
 
-/// The code around the running statement, and within it.
+/// The routines around the running statement, and within it.
 pub(crate) struct CodeContext<'a> {
     /// Whether the statement fires triggers. The rewrite of a table by ALTER TABLE does not.
     pub may_fire: bool,
@@ -116,5 +116,5 @@ pub(crate) struct TriggerCall<'a> {
     pub is_within_action: bool,
 }
 
-/// Which rows have passed, and all stored columns of their new versions. A DELETE has no columns.
+/// A mask of the passed rows, and all stored columns of their new versions. A DELETE has no columns.
 pub(crate) type TriggerRows = (BooleanArray, Vec<ArrayRef>);

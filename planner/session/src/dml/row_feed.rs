@@ -55,7 +55,7 @@ impl WriteExecutor<'_> {
         rows.volatile_routines().iter().any(reads)
     }
 
-    /// Lets the statement's code see each row that is sent. Foreign keys still wait for the last one.
+    /// Lets the statement's routines see each row that is sent. Foreign keys still wait for the last one.
     pub(super) fn begin_single_rows(&mut self) {
         self.session.open_shared_transaction();
         self.queue_foreign_keys();

@@ -172,7 +172,7 @@ impl RowMaker {
             && insert.queries().all(is_self_contained)
     }
 
-    /// Whether a provided NULL is the only reason for which a row can be refused.
+    /// Whether a provided NULL is the only reason for which a row can be rejected.
     pub(crate) fn refuses_only_nulls(&self) -> bool {
         let is_free = |(source, column): (&Source, &Column)| match source {
             Source::Given(_) => {
@@ -425,7 +425,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_cut_to_their_columns_or_refused() {
+    fn long_strings_are_truncated_or_rejected() {
         let texts: ArrayRef = Arc::new(StringArray::from(vec![Some("ab  "), None]));
         let fitted = fit_text(Arc::clone(&texts), &SqlType::Varchar(Some(3))).unwrap();
         assert_eq!(fitted.as_string::<i32>().value(0), "ab ");

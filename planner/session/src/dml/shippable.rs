@@ -34,7 +34,7 @@ fn replacement(call: &ScalarFunctionExpr, schema: &Schema) -> Option<Expression>
         _ => return None,
     };
     let options = Arc::new(call.config_options().clone());
-    // This refuses the cast of anything but a numeric without limits.
+    // This rejects the cast of anything but a numeric without limits.
     Some(Arc::new(ScalarFunctionExpr::try_new(function, arguments, schema, options).ok()?))
 }
 

@@ -1,4 +1,4 @@
-//! The way of new rows into a table: checked against keys and foreign keys, then sent to their chunks.
+//! The write path of new rows into a table: checked against keys and foreign keys, then sent to their chunks.
 
 use std::sync::Arc;
 
@@ -98,7 +98,7 @@ impl TableWriter {
         keys_of(&self.table).next().is_some() || self.referenced.is_some()
     }
 
-    /// Whether a refused batch leaves the writer as it was, so that it can take other rows.
+    /// Whether a rejected batch leaves the writer as it was, so that it can take other rows.
     pub(crate) fn checks_only_keys(&self) -> bool {
         self.is_guarded() && self.referenced.is_none() && !self.needs_own_rows()
     }
@@ -251,7 +251,7 @@ impl WriteExecutor<'_> {
         }
         writer.snapshot.command = checker.command;
         writer.own = self.give_back(checker);
-        // Triggers drop rows and split batches, so the position of a refused row is unknown.
+        // Triggers drop rows and split batches, so the position of a rejected row is unknown.
         let refused = writer.merging.as_mut().filter(|_| is_firing).and_then(|merging| merging.refused.pop());
         admitted.and_then(|admitted| refused.map_or(Ok(admitted), |(_, error)| Err(error)))
     }

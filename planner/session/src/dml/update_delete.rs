@@ -47,7 +47,7 @@ use crate::dml::table_keys::referring;
 use crate::query::explain::ChangePlan;
 use crate::statement_snapshot::StatementSnapshot;
 
-/// Size of the found rows at which they are written, while the query goes on. It keeps a piece below a message's limit.
+/// Size at which found rows are written while the query runs. It keeps a write batch below a message's limit.
 const PORTION_BYTES: usize = 16 << 20;
 
 /// The query of an UPDATE or DELETE, and the meaning of its columns.
@@ -94,7 +94,7 @@ pub(crate) struct Changed {
     pub gone: RecordBatch,
     pub come: RecordBatch,
     pub written: RecordBatch,
-    /// Whether BEFORE triggers have skipped a row that equals one in `gone`.
+    /// Whether BEFORE triggers have skipped a row that equals a deleted one.
     pub splits_twins: bool,
     pub(super) policies: PolicyChecker,
 }
@@ -173,13 +173,13 @@ impl WriteExecutor<'_> {
                 outcome = Some(self.returned(returning, &written, change.tag(), context).await?);
             }
             count += gone.num_rows() as u64;
-            // Unless twins are counted from the start, triggers get all rows in one portion.
+            // Unless duplicates are counted from the start, triggers get all rows in one portion.
             twins = twins.or_else(|| splits_twins.then(Twins::default));
             if let Some(twins) = &mut twins {
                 twins.note_picked(&hashes_of_rows(table, &gone)?);
                 twins_memory.try_resize(twins.memory_bytes())?;
             }
-            // The twins are written before the last tombstones, so that the actions of foreign keys find them.
+            // Duplicates are written before the last tombstones, so that the actions of foreign keys find them.
             if let Some(twins) = twins.take_if(|_| search.is_done) {
                 let picked = (count == gone.num_rows() as u64).then_some(&gone);
                 let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
@@ -201,8 +201,8 @@ impl WriteExecutor<'_> {
         Ok((count, outcome))
     }
 
-    /// Begins a count of the picked rows, if their tombstones may reach further copies (R19). The snapshot then gets
-    /// the rows that earlier parts of the statement have written, since the twins that they spared are among these.
+    /// Begins a count of the picked rows, if their tombstones may hide duplicates (R19). The snapshot then gets the
+    /// rows that earlier parts of the statement have written, since the duplicates that they spared are among these.
     fn twins_to_count(&self, search: &Search, snapshot: &mut StatementSnapshot) -> Option<Twins> {
         let follows_spared = search.replaced.as_ref().is_some_and(|replaced| replaced.has_spared);
         // The run for one node can be rolled back alone, so its tombstones need its own command.

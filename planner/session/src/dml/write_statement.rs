@@ -1,4 +1,4 @@
-//! The way of every statement that writes or locks rows: a snapshot, the binder, table locks, privileges, its
+//! The steps of every statement that writes or locks rows: a snapshot, the binder, table locks, privileges, its
 //! operations, and then their AFTER events.
 
 use std::sync::Arc;

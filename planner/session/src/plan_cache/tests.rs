@@ -98,7 +98,7 @@ pub(crate) fn rows_by_kept_plan(bench: &Bench, sql: &str, parameters: &[ScalarVa
     bench.run(template.columns().to_vec(), staged(bench, plan)).unwrap()
 }
 
-/// The joins of a kept plan run in stages, whereas the bench runs those of a new plan at the gateway.
+/// The joins of a cached plan run in stages, whereas the bench runs those of a new plan at the gateway.
 fn staged(bench: &Bench, plan: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
     let options = Options { leaves: bench.catalog.leaves, pushes_joins: true, cancel: CancellationToken::new() };
     if has_joins(&plan) { prepare(plan, options).unwrap() } else { plan }
@@ -268,7 +268,7 @@ fn numbers_have_the_type_of_their_digits() {
 }
 
 #[test]
-fn texts_that_are_cast_to_times_are_plan_parameters() {
+fn strings_cast_to_times_are_plan_parameters() {
     for pattern in [
         "SELECT count(*) FROM metrics WHERE time > {}::timestamptz",
         "SELECT count(*) FROM metrics WHERE time > timestamp {}",
@@ -303,7 +303,7 @@ fn the_clock_is_that_of_the_statement() {
 }
 
 #[test]
-fn plans_of_one_statement_alone_are_not_kept() {
+fn statement_specific_plans_are_not_cached() {
     for sql in [
         "SELECT current_user, count(*) FROM metrics WHERE host = 'a'",
         "SELECT current_setting('TimeZone'), host FROM metrics WHERE host = 'a'",
@@ -375,7 +375,7 @@ fn table(view: &CatalogView, name: &str) -> Table {
 }
 
 #[test]
-fn a_plan_holds_as_long_as_its_tables_stay() {
+fn table_changes_invalidate_plans() {
     let (mut bench, plans) = (Bench::new(), PlanCache::default());
     let sql = "SELECT count(*) FROM hosts WHERE rack = 1";
     let ways: Vec<_> = (0..3).map(|_| compare(&bench, &plans, sql)).collect();
@@ -455,7 +455,7 @@ fn parameters_of_prepared_statements_are_plan_parameters() {
 }
 
 #[test]
-fn what_is_kept_is_bounded() {
+fn cache_entries_are_bounded() {
     let (bench, plans) = (Bench::new(), PlanCache::default());
     for shape in 0..SHAPES_MAX + 10 {
         let sql = format!("SELECT v AS c{shape} FROM metrics WHERE host = 'a'");
@@ -571,7 +571,7 @@ fn constants_that_decide_a_plan_are_never_exchanged() {
 }
 
 #[test]
-fn statements_with_one_kept_plan_run_side_by_side() {
+fn statements_share_a_cached_plan_concurrently() {
     let bench = Bench::new();
     for pattern in [
         "SELECT host, max(v) FROM metrics WHERE host <> {} GROUP BY host ORDER BY 2 DESC, 1 LIMIT 3",
@@ -656,7 +656,7 @@ fn parameters_of_other_types_have_other_plans() {
 }
 
 #[test]
-fn a_statement_that_is_seen_once_is_planned_as_ever() {
+fn first_occurrence_is_not_cached() {
     let (bench, plans) = (Bench::new(), PlanCache::default());
     let sql = "SELECT count(*) FROM metrics WHERE v > 5";
     assert_eq!(compare(&bench, &plans, sql), Way::New);

@@ -1,4 +1,4 @@
-//! CREATE, ALTER and DROP of triggers, and their fate when a column changes.
+//! CREATE, ALTER and DROP of triggers, and the effect of column changes on them.
 
 use std::sync::Arc;
 

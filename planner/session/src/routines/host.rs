@@ -135,7 +135,7 @@ impl SessionHost {
 }
 
 impl Session {
-    /// Completes a statement's catalog by what running code needs and imposes.
+    /// Adds the needs and restrictions of running routines to a statement's catalog.
     pub(crate) fn with_code(&self, mut catalog: StatementCatalog) -> StatementCatalog {
         if let Some(table) = self.code.running.writes.rewritten {
             catalog.policy_subject = PolicySubject::ExemptOn(table);
@@ -150,7 +150,7 @@ impl Session {
         catalog
     }
 
-    /// Whether the session only reads for a function. The calling statement has passed all claims then.
+    /// Whether the session only reads for a function. The calling statement has passed all fences then.
     pub(crate) fn is_reader(&self) -> bool {
         self.code.source.is_some()
     }

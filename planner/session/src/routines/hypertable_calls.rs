@@ -1,4 +1,4 @@
-//! Calls of `create_hypertable` and its kin. Each runs as a DDL statement, wherever it stands.
+//! Calls of `create_hypertable` and related functions. Each runs as a DDL statement, wherever it occurs.
 
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;

@@ -1,4 +1,4 @@
-//! Decides whether code can reach a table, or has side effects. The answer is no only where each of its
+//! Decides whether a routine can reach a table, or has side effects. The answer is no only where each of its
 //! statements is known, and names nothing but other relations that lead nowhere else.
 
 use std::cell::{Cell, RefCell};
@@ -42,7 +42,7 @@ pub(super) fn reads_table(code: RowCode<'_>, table: &Table, catalog: &StatementC
     false
 }
 
-/// The strongest effect that volatile code may have, also through other routines and views.
+/// The strongest effect that a volatile routine may have, also through other routines and views.
 pub(super) fn effects_of(code: RowCode<'_>, catalog: &StatementCatalog) -> CodeEffects {
     let open = RefCell::new(volatile_routines(code, catalog));
     let (mut seen, has_others) = (HashSet::new(), Cell::new(false));
@@ -71,7 +71,7 @@ pub(super) fn effects_of(code: RowCode<'_>, catalog: &StatementCatalog) -> CodeE
     if has_others.get() { CodeEffects::Other } else { CodeEffects::None }
 }
 
-/// The OIDs of the volatile routines that code calls itself.
+/// The OIDs of the volatile routines that are called directly.
 fn volatile_routines(code: RowCode<'_>, catalog: &StatementCatalog) -> Vec<u32> {
     let mut called = match code {
         RowCode::Trigger(trigger) => vec![trigger.function],
@@ -144,7 +144,7 @@ fn may_lead_to(name: &str, writes: bool, table: &Table, catalog: &StatementCatal
         || named.iter().any(|other| other.id == table.id || writes && has_effects(other, table, catalog))
 }
 
-/// Whether a write to `written` runs further code or actions, or checks its rows against `table`.
+/// Whether a write to `written` runs further routines or actions, or checks its rows against `table`.
 fn has_effects(written: &Table, table: &Table, catalog: &StatementCatalog) -> bool {
     let defaults = written.schema.columns.iter().filter_map(|column| column.default.as_ref());
     let generated = written.generated.iter().filter_map(|generated| match &generated.kind {

@@ -1,4 +1,4 @@
-//! A session's state while code runs, and the bounds between a statement and those that its code executes.
+//! A session's state while routines run, and the bounds between a statement and those that its routines execute.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ pub(crate) struct Code {
     pub(super) source: Option<Arc<dyn FragmentSource>>,
 }
 
-/// The rules for the running code, which nested code inherits.
+/// The rules for the running routine, which nested routines inherit.
 #[derive(Clone, Default)]
 pub(super) struct Level {
     pub depth: usize,
@@ -53,7 +53,7 @@ pub(super) struct Level {
     pub is_in_definer: bool,
     /// Rows that enclosing statements have read and are about to replace; `None` for any row of the table.
     pub pending: Vec<PendingRows>,
-    /// The tables of the writes whose expressions or triggers have called this code.
+    /// The tables of the writes whose expressions or triggers have called this routine.
     pub targets: Vec<TableId>,
     /// The data node to whose chunks `distributed_exec` limits the statement.
     pub node: Option<NodeId>,
@@ -66,7 +66,7 @@ pub(super) struct Level {
 pub(super) struct Running {
     /// Whether the statement fires triggers. The rewrite of a table by ALTER TABLE does not.
     pub may_fire: bool,
-    /// Whether the transaction was opened for the statement's code, and ends with the statement.
+    /// Whether the transaction was opened for the statement's routines, and ends with the statement.
     pub owns_transaction: bool,
     pub has_run_code: bool,
     pub writes: WriteState,
@@ -99,7 +99,7 @@ pub(super) struct Caller {
     pub borrower: Weak<Borrower>,
 }
 
-/// The state of a statement that waits for its code.
+/// The state of a statement that waits for a routine.
 pub(super) struct Suspended {
     level: Level,
     running: Running,
@@ -109,7 +109,7 @@ pub(super) struct Suspended {
 }
 
 impl Level {
-    /// Code inherits the role and settings that it does not set, so its compiled form serves only the same callers.
+    /// A routine inherits the role and settings that it does not set, so its compiled form depends on its callers.
     pub fn enter_scope(&mut self, oid: u32, is_definer: bool) {
         self.scope = self.scope.iter().copied().filter(|outer| *outer != oid).chain([oid]).collect();
         self.is_in_definer |= is_definer;
@@ -160,7 +160,7 @@ impl Code {
         self.running.may_fire
     }
 
-    /// Forgets code that an error or a dropped future has left half-way.
+    /// Forgets routines that an error or a dropped future has left unfinished.
     pub(crate) fn reset(&mut self) {
         (self.level, self.running, self.cache) = Default::default();
         self.detached_hosts.truncate(1);
@@ -239,7 +239,7 @@ impl Session {
         }
     }
 
-    /// Ends the transaction that was opened for the statement's code.
+    /// Ends the transaction that was opened for the statement's routines.
     pub(crate) async fn end_statement<T>(&mut self, result: Result<T, SqlError>) -> Result<T, SqlError> {
         if self.transaction.is_none() {
             self.gateway.table_locks.end(self.pid);
@@ -260,7 +260,7 @@ impl Session {
         result
     }
 
-    /// Gives the running statement a transaction, which its code shares.
+    /// Gives the running statement a transaction, which its routines share.
     pub(super) fn share_transaction(&mut self) {
         self.code.running.has_run_code = true;
         self.evaluation.make_cautious();

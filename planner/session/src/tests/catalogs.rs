@@ -52,7 +52,7 @@ fn objects_are_read_and_written_by_their_names() {
 }
 
 #[test]
-fn clients_are_told_the_types_of_the_catalogs() {
+fn catalog_types_are_reported_to_clients() {
     let (columns, _) =
         Bench::new().rows("SELECT oid, relname, relkind, relowner::regrole, relacl, 1 FROM pg_class LIMIT 1").unwrap();
     let types: Vec<_> = columns.iter().map(|column| column.type_oid()).collect();
@@ -77,7 +77,7 @@ fn clients_forms_of_operators_and_arrays_are_understood() {
 }
 
 #[test]
-fn functions_tell_of_objects() {
+fn functions_describe_objects() {
     check(
         "format_type(1700, 655366), format_type(1043, NULL), format_type(99999, -1)",
         "numeric(10,2)|character varying|???",
@@ -95,7 +95,7 @@ fn functions_tell_of_objects() {
 }
 
 #[test]
-fn the_standards_views_tell_the_same() {
+fn information_schema_agrees_with_pg_catalog() {
     let tables = "SELECT table_name, table_type, is_insertable_into FROM information_schema.tables \
                   WHERE table_schema = 'public' ORDER BY 1";
     assert_eq!(rows(tables), ["hosts|BASE TABLE|YES", "metrics|BASE TABLE|YES"]);
@@ -119,7 +119,7 @@ fn the_standards_views_tell_the_same() {
 }
 
 #[test]
-fn locks_of_clients_are_kept_for_them() {
+fn sessions_hold_advisory_locks() {
     check(
         "pg_advisory_lock(1), pg_try_advisory_lock(1, 2), pg_advisory_unlock(1, 2), pg_advisory_unlock_all()",
         "|t|t|",

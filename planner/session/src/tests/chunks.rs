@@ -55,7 +55,7 @@ fn chunks_are_shown_within_bounds_of_time() {
 }
 
 #[test]
-fn what_has_no_chunks_to_show_is_refused_as_timescaledb_does() {
+fn show_chunks_errors_match_timescaledb() {
     let bench = Bench::new();
     let check = |sql: &str, sqlstate: &str, message: &str| refused(&bench, sql, sqlstate, message);
     check("SELECT show_chunks('nowhere')", "42P01", "relation \"nowhere\" does not exist");

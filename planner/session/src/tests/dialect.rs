@@ -170,7 +170,7 @@ fn columns_are_named_as_postgresql_names_them() {
 }
 
 #[test]
-fn sessions_are_told_about_themselves() {
+fn session_functions_describe_the_session() {
     check("current_database(), current_schema(), current_user", "meridian|public|meridian");
     check("current_setting('server_version'), pg_backend_pid()", "15.13|7");
     check("current_setting('no.such', true) IS NULL", "t");
@@ -220,7 +220,7 @@ fn arrays_are_compared_with_each_element() {
 }
 
 #[test]
-fn literals_of_between_and_in_are_read_as_what_they_stand_beside() {
+fn between_and_in_coerce_literals_to_the_operand_type() {
     check("count(*) FROM metrics WHERE time BETWEEN '1970-01-03' AND 'infinity'", "192");
     check("count(*) FROM metrics WHERE time NOT BETWEEN '-infinity' AND '1970-01-03 22:00'", "8");
     check("count(*) FROM hosts WHERE rack IN (' 1 ', '7')", "4");
@@ -230,7 +230,7 @@ fn literals_of_between_and_in_are_read_as_what_they_stand_beside() {
 }
 
 #[test]
-fn texts_meet_only_texts() {
+fn strings_compare_only_with_strings() {
     fails("count(*) FROM hosts WHERE host = 1", "42883", "operator does not exist: text = integer");
     fails("count(*) FROM hosts WHERE host IN (1, 2)", "42883", "operator does not exist: text = integer");
     fails("count(*) FROM hosts WHERE rack > '1'::text", "42883", "operator does not exist: bigint > text");
@@ -238,7 +238,7 @@ fn texts_meet_only_texts() {
 }
 
 #[test]
-fn values_of_several_rows_meet_in_one_type() {
+fn values_rows_get_a_common_type() {
     let rows = |sql: &str| Bench::new().texts(sql);
     assert_eq!(rows("VALUES (1.0::float8), (2.0), (3.5)"), ["1", "2", "3.5"]);
     assert_eq!(rows("VALUES (1), (2.5), (NULL)"), ["1", "2.5", "NULL"]);
@@ -303,7 +303,7 @@ fn time_bucket_takes_named_arguments() {
 }
 
 #[test]
-fn rows_and_operators_are_put_in_datafusions_words() {
+fn rows_and_operators_are_lowered_to_datafusion() {
     check("(1, 2) = (1, 2), (1, 2) <> (1, 3), (1, 2) < (1, 3), (2, 1) <= (1, 9)", "t|t|t|f");
     check("(1, 'a') IN ((1, 'b'), (1, 'a')), (1, 2) NOT IN ((1, 2))", "t|f");
     check("@ (-5), |/ 9.0::float8, U&'d\\0061ta', 'a' COLLATE \"C\"", "5|3|data|a");
@@ -313,7 +313,7 @@ fn rows_and_operators_are_put_in_datafusions_words() {
 }
 
 #[test]
-fn jsonb_is_looked_into() {
+fn jsonb_operators_extract_values() {
     let json = "'{\"a\": [1, {\"b\": \"x\"}, 2.50]}'::jsonb";
     check(
         &format!("{json} -> 'a', {json} ->> 'a', {json} -> 'c'"),

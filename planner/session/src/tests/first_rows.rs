@@ -65,7 +65,7 @@ fn distinct_on_gives_the_rows_of_the_aggregate() {
 }
 
 #[test]
-fn any_row_of_a_key_does_without_an_order() {
+fn distinct_on_without_order_returns_any_row() {
     let bench = Bench::new();
     let sql = "SELECT DISTINCT ON (host) host, time, v FROM metrics";
     assert!(tree(&bench, sql).contains("FirstRows"), "{}", tree(&bench, sql));
@@ -75,7 +75,7 @@ fn any_row_of_a_key_does_without_an_order() {
 }
 
 #[test]
-fn an_order_that_begins_otherwise_than_the_keys_is_refused() {
+fn order_by_must_begin_with_distinct_on_keys() {
     let error = Bench::new().error("SELECT DISTINCT ON (host) host, v FROM metrics ORDER BY v, host");
     let words = "SELECT DISTINCT ON expressions must match initial ORDER BY expressions";
     assert_eq!((error.sqlstate.as_ref(), error.message.as_str()), ("42P10", words));
@@ -86,7 +86,7 @@ fn shards_send_one_row_per_key() {
     let bench = Bench::new();
     assert_eq!(bench.texts(BY_FIRST_ROWS[0]).len(), 8);
     let sent = bench.source.returned.lock().unwrap().clone();
-    assert!(sent.iter().sum::<usize>() <= 2 * 8, "by a new plan and by a kept one: {sent:?}");
+    assert!(sent.iter().sum::<usize>() <= 2 * 8, "by a new plan and by a cached one: {sent:?}");
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn rows_come_out_sorted_without_a_sort() {
 }
 
 #[test]
-fn what_takes_more_than_a_row_stays_an_aggregate() {
+fn multi_row_aggregates_are_not_rewritten() {
     let bench = Bench::new();
     for sql in [
         "SELECT DISTINCT host FROM metrics",
@@ -138,7 +138,7 @@ fn explain_names_first_rows_on_both_sides() {
 }
 
 #[test]
-fn parameters_of_a_kept_plan_change_the_rows() {
+fn parameters_of_a_cached_plan_change_the_rows() {
     let bench = Bench::new();
     let sql = "SELECT DISTINCT ON (host) host, v FROM metrics WHERE time < $1 AND host <> $2 ORDER BY host, time DESC";
     let time = |us| ScalarValue::TimestampMicrosecond(Some(us), Some("UTC".into()));

@@ -129,7 +129,7 @@ fn each_group_is_filled_by_itself() {
 }
 
 #[test]
-fn having_limits_and_queries_around_see_what_they_would_in_timescaledb() {
+fn having_limit_and_outer_queries_match_timescaledb() {
     let filled =
         "SELECT time_bucket_gapfill(1, t, 0, 4) AS b, sum(v) AS s FROM (VALUES (0, 1), (1, 5), (3, 7)) m (t, v)";
     check(&format!("{filled} GROUP BY b HAVING sum(v) > 4 ORDER BY b"), &["0|NULL", "1|5", "2|NULL", "3|7"]);

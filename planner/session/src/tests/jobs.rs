@@ -64,7 +64,7 @@ fn a_policy_that_exists_is_kept() {
 }
 
 #[test]
-fn what_is_no_policy_is_refused() {
+fn invalid_policies_are_rejected() {
     let bench = bench();
     let check = |sql: &str, sqlstate: &str, message: &str| refused(&bench, sql, sqlstate, message);
     check("SELECT add_retention_policy('nowhere', INTERVAL '1 day')", "42P01", "relation \"nowhere\" does not exist");

@@ -135,7 +135,7 @@ fn explain_draws_one_tree_with_the_data_nodes() {
 }
 
 #[test]
-fn joins_with_reference_tables_give_their_rows() {
+fn joins_with_plain_tables_return_their_rows() {
     let bench = Bench::new();
     let sql = "SELECT rack, count(*), max(v) FROM metrics JOIN hosts USING (host) GROUP BY rack ORDER BY rack";
     assert_eq!(bench.texts(sql), ["0|288|77", "1|288|76"]);
@@ -161,7 +161,7 @@ fn windows_ctes_unions_and_distinct_work() {
 }
 
 #[test]
-fn aggregates_choose_the_leaf_that_reads_least() {
+fn aggregates_choose_the_cheapest_scan_strategy() {
     let bench = Bench::new();
     let leaf = |sql: &str| fragment(&bench, sql).last().cloned().unwrap();
     for (sql, expected) in [
@@ -197,7 +197,7 @@ fn aggregates_choose_the_leaf_that_reads_least() {
 }
 
 #[test]
-fn only_the_newest_buckets_are_asked_for_when_only_they_are_wanted() {
+fn limit_on_newest_buckets_is_pushed_down() {
     let bench = Bench::new();
     let top = |sql: &str| {
         let (_, plan) = bench.plan(sql).unwrap();
@@ -215,7 +215,7 @@ fn only_the_newest_buckets_are_asked_for_when_only_they_are_wanted() {
 }
 
 #[test]
-fn leaves_can_be_turned_off() {
+fn scan_strategies_can_be_disabled() {
     let mut bench = Bench::new();
     bench.catalog.leaves = false;
     assert_eq!(fragment(&bench, "SELECT DISTINCT host FROM metrics").last().unwrap(), "ChunkScan");

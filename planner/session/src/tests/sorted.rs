@@ -42,7 +42,7 @@ const MERGED: &[&str] = &[
 ];
 
 #[test]
-fn what_is_merged_is_what_is_sorted() {
+fn merge_and_sort_return_the_same_rows() {
     let (bench, mut plain) = (Bench::new(), Bench::new());
     plain.catalog.leaves = false;
     let mut others = Vec::new();
@@ -59,7 +59,7 @@ fn what_is_merged_is_what_is_sorted() {
 }
 
 #[test]
-fn nothing_is_sorted_that_comes_sorted() {
+fn sorted_input_is_not_sorted_again() {
     let bench = Bench::new();
     for sql in [
         "SELECT * FROM metrics ORDER BY host, time",
@@ -108,7 +108,7 @@ fn a_limit_ends_each_shard() {
 }
 
 #[test]
-fn explain_shows_the_order_and_groups_that_come_one_by_one() {
+fn explain_shows_order_and_streaming_groups() {
     let bench = Bench::new();
     let explained = |sql: &str| bench.explain(sql).text().join("\n");
     let rows = explained("SELECT v FROM metrics WHERE host = 'host_1' ORDER BY time DESC LIMIT 10");

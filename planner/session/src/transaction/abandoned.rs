@@ -1,5 +1,5 @@
-//! Ends a session whose workspaces were taken because its access node counted as dead (R16). Its temporary tables and
-//! the tables of its transaction are gone then, and their names would find lasting tables instead.
+//! Ends a session whose pending DDL was aborted because its access node counted as dead (R16). Its temporary tables and
+//! the tables of its transaction are gone then, and their names would find permanent tables instead.
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::Refusal;
@@ -10,12 +10,12 @@ use super::temporary::Temporary;
 use crate::session::Session;
 
 impl Session {
-    /// Fails if a workspace was taken. A view that was obtained before a successful check has all of them.
+    /// Fails if pending DDL was aborted. A view that was obtained before a successful check has all of it.
     pub(crate) fn check_workspaces(&mut self) -> Result<(), SqlError> {
         let open = self.transaction.as_ref();
         let has_lost_transaction = open.and_then(|open| open.workspace.as_ref()).is_some_and(|own| own.is_taken());
         let is_alone = open.is_some_and(|open| open.extent == Extent::Statement);
-        // The loss is remembered, since a rollback forgets the transaction's workspace.
+        // The loss is remembered, since a rollback forgets the transaction's pending DDL.
         self.is_abandoned |=
             self.temporary.as_ref().is_some_and(Temporary::is_taken) || (has_lost_transaction && !is_alone);
         if let Some(error) = self.reason_to_end() {
@@ -37,7 +37,7 @@ impl Session {
     }
 
     /// The error with which the connection ends after a failed request, if it must end. The outcome of a commit that is
-    /// unknown must be told first, so the session ends with the next request then.
+    /// unknown must be reported first, so the session ends with the next request then.
     pub fn fatal_after(&mut self, error: &SqlError) -> Option<SqlError> {
         let is_known = error.sqlstate != TRANSACTION_RESOLUTION_UNKNOWN;
         self.check_workspaces().err().and(self.reason_to_end()).filter(|_| is_known)

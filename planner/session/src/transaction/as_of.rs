@@ -1,4 +1,4 @@
-//! `AS OF SYSTEM TIME`: a read-only transaction whose snapshot is a mark (R33).
+//! `AS OF SYSTEM TIME`: a read-only transaction whose snapshot is a time index entry (R33).
 
 use std::sync::Arc;
 
@@ -76,7 +76,7 @@ impl Session {
         Ok(())
     }
 
-    /// The mark's snapshot with today's catalog, which has the routes and the privileges.
+    /// The past snapshot with today's catalog, which has the routes and the privileges.
     pub(super) async fn past_snapshot(
         &mut self,
         mut past: Past,
@@ -108,13 +108,13 @@ impl Session {
         self.transaction.as_ref().and_then(OpenTransaction::past)
     }
 
-    /// Refuses modes that a transaction in the past cannot have.
+    /// Rejects modes that a transaction in the past cannot have.
     pub(super) fn check_past_modes(&self, modes: &TransactionModes) -> Result<(), SqlError> {
         let is_other = modes.read_only == Some(false) || modes.isolation.is_some_and(|level| !level.keeps_snapshot());
         if is_other && (modes.as_of.is_some() || self.past().is_some()) { Err(fixed_modes()) } else { Ok(()) }
     }
 
-    /// Refuses SET and RESET of the modes of a transaction in the past.
+    /// Rejects SET and RESET of the modes of a transaction in the past.
     pub(crate) fn check_past_setting(&self, name: &str) -> Result<(), SqlError> {
         let is_mode = [ISOLATION, READ_ONLY].iter().any(|mode| name.eq_ignore_ascii_case(mode));
         if is_mode && self.past().is_some() { Err(fixed_modes()) } else { Ok(()) }

@@ -28,10 +28,10 @@ use crate::stream::cancellable;
 
 /// Most attempts of a statement. Each writer of a contended row may win before this one does.
 const ATTEMPTS_MAX: u32 = 500;
-/// Attempts after which the holder is asked whether the transaction still lives. Most conflicts end sooner.
+/// Attempts after which the commit record's chunk is asked for the transaction's status. Most conflicts end sooner.
 const ATTEMPTS_PER_QUESTION: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-/// Longest wait for a claim by a transaction that others may wait for, where no lock shows the wait to the search for
+/// Longest wait for a fence by a transaction that others may wait for, where no lock shows the wait to the search for
 /// deadlocks.
 const UNSEEN_WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -227,7 +227,7 @@ impl Session {
         result
     }
 
-    /// Waits until no table of the statement is claimed by another transaction.
+    /// Waits until no table of the statement is fenced by another transaction.
     async fn wait_for_turn(&mut self, attempts: u32) -> Result<(), SqlError> {
         // A transaction that was aborted meets its conflict in every attempt.
         if attempts.is_multiple_of(ATTEMPTS_PER_QUESTION)
@@ -246,10 +246,10 @@ impl Session {
                 if view.chunks_of(table).any(|chunk| writes.has_used(chunk.id))
                     && view.claimant(table).is_some_and(|of| of.stages.is_none())
                 {
-                    // The transaction came just before the claim, so the claimant waits for it (R17).
+                    // The transaction came just before the fence, so the fence's owner waits for it (R17).
                     return self.check_unclaimed(&view);
                 }
-                // The claimant has locked every chunk. Waiting for one of them lets a deadlock be found.
+                // The fence's owner has locked every chunk. Waiting for one of them lets a deadlock be found.
                 let chunk = view.chunks_of(table).map(|chunk| chunk.id).min();
                 if let Some(chunk) = chunk {
                     writes.wait_for_chunk(chunk, wait).await?;

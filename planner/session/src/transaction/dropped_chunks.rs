@@ -83,7 +83,7 @@ impl OpenTransaction {
         }
     }
 
-    /// Counts the pieces of hidden chunks anew, since undone pieces keep their numbers.
+    /// Counts the write batches of hidden chunks anew, since undone batches keep their numbers.
     pub(crate) fn hide_chunks_again(&mut self) {
         for (table, chunks) in self.dropped_by_table(|_, of| of.is_hidden) {
             self.hide_chunks(table, chunks);

@@ -1,5 +1,5 @@
 //! Tables that must stay empty until the commit, which gives them new dimensions and drops their chunks (R17).
-//! A claim keeps them so. A seal would not do, since it fails on a chunk with the transaction's own stages.
+//! A fence keeps them so. A seal would not do, since it fails on a chunk with the transaction's own write intents.
 
 use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
@@ -12,7 +12,7 @@ use crate::stream::start;
 
 impl Session {
     /// Keeps rows out of a table until the commit. Returns its chunks with their epochs, or `None` if it has rows.
-    /// A table without chunks is not claimed: the commit seals the chunks that it has got by then.
+    /// A table without chunks is not fenced: the commit seals the chunks that it has got by then.
     pub(crate) async fn claim_empty(
         &mut self,
         table: TableId,

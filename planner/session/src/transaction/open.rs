@@ -1,4 +1,4 @@
-//! The state of an open transaction. Only the files of this folder see its fields.
+//! The state of an open transaction. Only the files of this directory see its fields.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub(crate) struct OpenTransaction {
     pub(super) deferred: Deferred,
     pub(super) overlay: Overlay,
     pub(super) workspace: Option<OwnWorkspace>,
-    /// Existing tables that the workspace has claimed.
+    /// Existing tables that the pending DDL has fenced.
     pub(super) claimed: Vec<TableId>,
     pub(super) savepoints: Vec<Savepoint>,
     inserts: Inserts,
@@ -105,7 +105,7 @@ impl OpenTransaction {
         self.command > 0
     }
 
-    /// Lets a statement's code run further statements in the transaction.
+    /// Lets a statement's routines run further statements in the transaction.
     pub(crate) fn share(&mut self) {
         if self.extent == Extent::Statement {
             self.extent = Extent::Message;

@@ -1,5 +1,5 @@
 //! DDL within a transaction (R16). The session keeps the commands for COMMIT, and shows their effects in its overlay.
-//! Data nodes must store the transaction's rows meanwhile, so new tables and new columns exist in a workspace.
+//! Data nodes must store the transaction's rows meanwhile, so new tables and columns exist as pending DDL.
 
 use std::sync::Arc;
 
@@ -74,7 +74,7 @@ impl Session {
         self.keep(Command::AlterTable { from: table.schema.version, table: Box::new(table) })
     }
 
-    /// OID of the transaction's workspace, which is opened at its first use.
+    /// OID of the transaction's pending DDL, which is opened at its first use.
     pub(crate) async fn workspace(&mut self) -> Result<u32, SqlError> {
         if let Some(workspace) = &self.open_mut()?.workspace {
             return Ok(workspace.oid());
@@ -94,7 +94,7 @@ impl Session {
     pub(crate) async fn allocate_oids(&mut self, count: usize) -> Result<u32, SqlError> {
         match self.propose_private(Command::AllocateOids { count: count as u32 }).await? {
             (Reply::Oid(first), _) => Ok(first),
-            _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no OID")),
+            _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no OID")),
         }
     }
 
@@ -120,7 +120,7 @@ impl Session {
         Ok(())
     }
 
-    /// Makes data nodes store a table in the transaction's definition. An existing table is claimed for that: others
+    /// Makes data nodes store a table in the transaction's definition. An existing table is fenced for that: others
     /// wait for the end of the transaction, and its statements see every row that will ever be committed before (R17).
     pub(crate) async fn store_columns(&mut self, id: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
         self.keep_writers_out(id, cancel).await?;
@@ -171,7 +171,7 @@ impl Session {
         Ok(())
     }
 
-    /// Brings the stored columns back in line after the transaction went back to a mark.
+    /// Brings the stored columns back in line after the transaction was partly rolled back.
     pub(crate) async fn restore_stored_columns(&mut self) -> Result<(), SqlError> {
         let view = self.gateway.cluster.catalog.current();
         let OpenTransaction { overlay, claimed, .. } = self.open_mut()?;
@@ -187,7 +187,7 @@ impl Session {
         Ok(())
     }
 
-    /// Gives a transaction with DDL and written or locked rows the workspace that joins them in one commit.
+    /// Gives a transaction with DDL and written or locked rows the pending DDL entry that joins them in one commit.
     pub(crate) async fn prepare_workspace(&mut self) -> Result<(), SqlError> {
         let view = self.gateway.cluster.catalog.current();
         let open = self.open_mut()?;
@@ -196,7 +196,7 @@ impl Session {
         {
             return Ok(());
         }
-        // A seal may end while the decision is awaited. A claim keeps its table empty.
+        // A seal may end while the commit record is awaited. A fence keeps its table empty.
         let sealed: Vec<TableId> =
             open.ddl.iter_mut().filter_map(|command| seals_of(command, &view)).map(|(table, _)| table.id).collect();
         for id in sealed {
@@ -205,7 +205,7 @@ impl Session {
         self.workspace().await.map(drop)
     }
 
-    /// A table of the statement that another transaction has claimed.
+    /// A table of the statement that another transaction has fenced.
     pub(crate) fn claimed_by_other(&self, view: &CatalogView) -> Option<TableId> {
         view.workspaces().find(|workspace| !workspace.claims.is_empty()).filter(|_| !self.is_reader())?;
         let own = self.transaction.as_ref().and_then(|open| open.workspace.as_ref()).map(OwnWorkspace::oid);
@@ -231,7 +231,7 @@ impl Session {
 }
 
 /// A definition with the stored columns that it lacks as hidden ones, and the columns to store for it. Nothing is
-/// narrowed before the commit: no column is removed, and none begins to refuse NULL.
+/// narrowed before the commit: no column is removed, and none begins to reject NULL.
 fn fitted(table: Arc<Table>, stored: &Table) -> (Table, Vec<Column>) {
     let mut table = Arc::unwrap_or_clone(without_hidden(table));
     for column in &stored.schema.columns {

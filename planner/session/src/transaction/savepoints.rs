@@ -75,7 +75,7 @@ impl Session {
         Ok(Outcome::Done { tag: "ROLLBACK".to_owned() })
     }
 
-    /// Undoes the rows and the DDL since a mark.
+    /// Undoes the rows and the DDL since a rollback point.
     pub(crate) async fn go_back(&mut self, mark: Mark) -> Result<(), SqlError> {
         let Some(open) = &mut self.transaction else { return Ok(()) };
         // A COPY that is dropped while it checks keys takes the transaction's writes with it.

@@ -15,7 +15,7 @@ pub(crate) type Seals = Vec<(ChunkId, Epoch)>;
 
 impl Session {
     /// Seals the chunks of tables whose dimensions a transaction's DDL changes, before the DDL is proposed (R17).
-    /// Returns the chunks to reopen if the proposal is refused.
+    /// Returns the chunks to reopen if the proposal is rejected.
     pub(crate) async fn seal_for(&self, ddl: &mut [Command]) -> Result<Vec<(ChunkId, Epoch)>, Refusal> {
         let mut all = Vec::new();
         if !ddl.iter().any(|command| matches!(command, Command::CreateHypertable(_) | Command::ChangeDimensions(_))) {
@@ -42,7 +42,7 @@ impl Session {
     }
 }
 
-/// The table whose chunks a command drops, and the command's list of their seals. `None` if a claim has filled
+/// The table whose chunks a command drops, and the command's list of their seals. `None` if a fence has filled
 /// the list already.
 pub(crate) fn seals_of<'a>(command: &'a mut Command, view: &'a CatalogView) -> Option<(&'a Arc<Table>, &'a mut Seals)> {
     let (namespace, name, seals, is_new) = match command {

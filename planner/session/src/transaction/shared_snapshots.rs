@@ -1,6 +1,6 @@
 //! Snapshots that transactions share, as the connections of `pg_dump --jobs` do. An identifier holds the timestamp and
-//! the catalog version. It is valid on every access node while the transaction that exported it is open. That of a
-//! transaction AS OF SYSTEM TIME also holds the mark's time, and puts its importer under the same rules.
+//! the catalog version. It is valid on every access node while the transaction that exported it is open. Under AS OF
+//! SYSTEM TIME it also holds the past time, and puts its importer under the same rules.
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;

@@ -116,7 +116,7 @@ impl Session {
         Ok(())
     }
 
-    /// Locks a table before its chunks are locked or it is claimed. Both fence the writers of a silent node.
+    /// Locks a table before its chunks are locked or it is fenced. Both stop the writers of a silent node.
     pub(crate) async fn keep_writers_out(
         &mut self,
         table: TableId,
@@ -172,9 +172,9 @@ impl Session {
         tables.iter().find(|table| !is_kept(table)).map_or(Ok(unconfirmed), |table| Err(changed(table)))
     }
 
-    /// Turns away the writers of access nodes that could not be asked, and waits for their staged rows (R17).
+    /// Fences off the writers of access nodes that could not be asked, and waits for their write intents (R17).
     async fn fence(&mut self, table: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
-        // A statement that meets another claim waits for the tables that it has looked up.
+        // A statement that meets another fence waits for the tables that it has looked up.
         if self.current_catalog().table(table).is_some() {
             self.store_columns(table, cancel).await?;
         }
@@ -221,7 +221,7 @@ impl Session {
         }
     }
 
-    /// Releases the locks that were asked for since a mark. A claim lasts until the transaction ends, and so do the
+    /// Releases the locks requested since a rollback point. A fence lasts until the transaction ends, and so do the
     /// locks on its table.
     pub(crate) async fn unlock_tables_since(&mut self, mark: u64) -> Result<(), SqlError> {
         let open = self.open_mut()?;
@@ -236,7 +236,7 @@ impl Session {
         Ok(())
     }
 
-    /// Waits for the lock of the transaction that has claimed a table, where the search for deadlocks sees the wait.
+    /// Waits for the lock of the transaction that has fenced a table, where the search for deadlocks sees the wait.
     pub(crate) async fn wait_for_claimant(&self, view: &CatalogView, table: TableId) -> Result<(), SqlError> {
         let locks = view.claimant(table).into_iter().flat_map(|claimant| &claimant.locks);
         let keeps_out = |lock: &&TableLock| lock.table == table && lock.mode.conflicts(LockMode::RowExclusive);
@@ -286,7 +286,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let wait = if lock.waits { self.lock_wait() } else { LockWait::No };
-        // R32: only a workspace shows the session that its node was taken for dead, and its locks with it. A dump
+        // R32: only pending DDL shows the session that its node was declared dead and lost its locks. A dump
         // must work without a change of the catalog, and its snapshot protects it.
         if lock.mode != LockMode::AccessShare {
             self.workspace().await?;

@@ -1,4 +1,4 @@
-//! Temporary tables. They are ordinary tables in the schema of a workspace that lasts as long as the session.
+//! Temporary tables. They are ordinary tables in the schema of a pending DDL entry that lasts as long as the session.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::ddl::done;
 use crate::session::Session;
 
-/// The session and those that run its routines share the workspace, so it outlasts a routine that is given up.
+/// The pending DDL is shared with the sessions that run routines, so it outlasts an aborted routine.
 #[derive(Clone)]
 pub(crate) struct Temporary {
     workspace: Arc<OwnWorkspace>,
@@ -49,7 +49,7 @@ impl Session {
         catalog.check_database(Privileges::TEMPORARY)?;
         match &self.temporary {
             Some(own) if catalog.view.workspace(own.workspace.oid()).is_some() => return Ok(catalog),
-            // The statement reads at a snapshot before the workspace was opened.
+            // The statement reads at a snapshot before the pending DDL was opened.
             Some(_) => {}
             None => {
                 let workspace = Arc::new(self.gateway.transactions.open_workspace(self.gateway.node).await?);

@@ -83,7 +83,7 @@ impl Call {
         self.finish_load().await.map(drop)
     }
 
-    /// A piece that fails is halved until the bad row stands alone. Its failure leaves nothing behind.
+    /// A batch that fails is halved until the bad row is isolated. Its failure leaves nothing behind.
     async fn load_halving(
         &mut self,
         table: &Name,

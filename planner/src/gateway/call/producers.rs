@@ -3,7 +3,7 @@
 //! wait for the outcome of an attempt that is still running.
 //!
 //! Records are never updated, since each replaced version would slow all later look-ups. Superseded records are deleted
-//! in bulk. A late copy of such a batch is refused, because it finds the higher sequence.
+//! in bulk. A late retry of such a batch is rejected, because it finds the higher sequence.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,13 +127,13 @@ pub async fn expire(door: Arc<Door>) {
             if has_producers(&view.of_database(database.id)) == Ok(true)
                 && let Err(error) = maintain(&door, database, EXPIRE, &door.closing).await
             {
-                warn!(%error, database = database.name, "old records of producers are not deleted yet");
+                warn!(%error, database = database.name, "could not delete expired producer records");
             }
         }
     }
 }
 
-/// Whether the table exists. Another role's table of that name is refused: its defaults would run as a superuser.
+/// Whether the table exists. Another role's table of that name is rejected: its defaults would run as a superuser.
 fn has_producers(view: &CatalogView) -> Result<bool, SqlError> {
     let Some(table) = view.table_by_name(SCHEMA, TABLE) else { return Ok(false) };
     let owner = view.access(table.id.0).owner;

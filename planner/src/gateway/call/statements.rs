@@ -28,7 +28,7 @@ use crate::gateway::recording::{example_values, finish_prepared, finish_text};
 use meridian_planner_files::export;
 use meridian_planner_files::import::{import, natural_type};
 
-/// Size of a result's batch. gRPC clients refuse messages above 4 MiB by default.
+/// Size of a result's batch. gRPC clients reject messages above 4 MiB by default.
 const BATCH_BYTES_MAX: usize = 2 << 20;
 /// Rows that are withheld until their transaction has committed. Drivers take the first batch as a sign of success,
 /// and may cancel the rest.

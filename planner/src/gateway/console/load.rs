@@ -35,7 +35,7 @@ const BLOCKS_MAX: usize = 4;
 /// The converted rows have ISO's order, and may lack a zone.
 const SETTINGS: &str = "SELECT set_config('timezone', $1, false), set_config('datestyle', 'ISO, MDY', false)";
 
-/// A file whose table is known. Blocking threads share it, and keep its turn even after a cancellation.
+/// A file whose table is known. Blocking threads share it, and keep its permit even after a cancellation.
 struct PlannedLoad {
     request: LoadRequest,
     plan: TablePlan,

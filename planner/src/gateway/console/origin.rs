@@ -28,7 +28,7 @@ pub fn check_origin(head: &Parts, is_encrypted: bool) -> Result<Authority, SqlEr
     }
 }
 
-/// Refuses a trusted login under a name that a stranger may own. The owner of a name can point it at this node after
+/// Rejects a trusted login under a name that a stranger may own. The owner of a name can point it at this node after
 /// its page has loaded, and that page then has this node's origin. With TLS, the browser has verified the name.
 pub fn check_host(target: &Authority, caller: &Caller) -> Result<(), SqlError> {
     let host = target.host().trim_matches(['[', ']']);

@@ -1,4 +1,4 @@
-//! Runs the SQL of a request, and gives its last result as JSON. Values are the texts that psql would show.
+//! Runs the SQL of a request, and gives its last result as JSON. Values are the strings that psql would show.
 
 use arrow::array::RecordBatch;
 use bytes::BytesMut;

@@ -1,5 +1,5 @@
-//! The gRPC door: the SDK's service (`database`) and Arrow Flight SQL (`flight`). Both report errors by `status`, and
-//! `limits` bounds their requests.
+//! The gRPC front end: the SDK's service (`database`) and Arrow Flight SQL (`flight`). Both report errors by `status`,
+//! and `limits` bounds their requests.
 
 mod status;
 

@@ -51,7 +51,7 @@ pub fn status_of(error: SqlError) -> Status {
     status
 }
 
-/// The error of a request's stream: the refusal of a message by its size, or a broken connection.
+/// The error of a request's stream: the rejection of a message by its size, or a broken connection.
 pub fn of_request(status: &Status) -> SqlError {
     let trailer = status.metadata().get_bin(ERROR_TRAILER).and_then(|value| value.to_bytes().ok());
     match trailer.and_then(|bytes| ErrorReport::decode(bytes).ok()) {

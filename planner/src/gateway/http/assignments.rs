@@ -71,7 +71,7 @@ async fn create_schema(call: &mut Call, bucket: &Bucket, home: &str) -> Result<S
     }
     check_schema_count(&call.catalog(), &call.permit.role)?;
     let Reply::Oid(oid) = propose(call, Command::AllocateOids { count: 1 }).await? else {
-        return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no OID to a schema"));
+        return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no schema OID"));
     };
     let create = |view: &CatalogView| {
         if bucket.overflow_schema(view, home).is_some() {
@@ -106,7 +106,7 @@ async fn copy_compression_policy(call: &mut Call, source: &Table, schema: &str) 
     let policy = view.jobs().find(|job| job.table == source.id && job.procedure == COMPRESSION_POLICY);
     let Some((policy, copy)) = policy.zip(view.table_by_name(schema, &source.name)) else { return Ok(()) };
     let Reply::Job(id) = propose(call, Command::AllocateJob).await? else {
-        return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no id to a job"));
+        return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
     };
     let mut config: Map<String, Value> = serde_json::from_str(&policy.config).unwrap_or_default();
     config.insert("hypertable_id".to_owned(), copy.hypertable().map(|hypertable| hypertable.id).into());

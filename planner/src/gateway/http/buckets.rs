@@ -134,7 +134,7 @@ impl Bucket {
         schemas(view).find(|schema| view.setting(&bucket_setting(schema.oid)) == Some(own.as_str()))
     }
 
-    /// A name for a new overflow schema. That of a role would hide tables from the role, by `$user` in its search path.
+    /// A name for a new overflow schema. A role's name would hide tables from the role, by `$user` in its search path.
     pub fn free_schema_name(&self, view: &CatalogView) -> String {
         let prefix = if self.name.starts_with("pg_") || self.name.starts_with('_') { "bucket_" } else { "" };
         let stem = format!("{prefix}{}", self.name.replace('\0', "_"));

@@ -1,4 +1,4 @@
-//! Unites the lines of a point that lie in different groups, such as the three lines of Telegraf's `system`. Each field
+//! Merges the lines of a point that lie in different groups, such as the three lines of Telegraf's `system`. Each field
 //! gets its last value. The table would merge them too, but by one change for each group and not in the lines' order.
 
 use std::collections::{BTreeMap, HashSet};
@@ -105,7 +105,7 @@ fn deciding(lines: &[Place]) -> Vec<Place> {
     lines.iter().rev().filter(|(group, _)| seen.insert(*group)).copied().collect()
 }
 
-/// Unites points whose deciding lines lie in the same groups, in the same order.
+/// Merges points whose deciding lines lie in the same groups, in the same order.
 fn united(groups: &[Group], lines: Vec<Vec<Place>>) -> Result<United, SqlError> {
     let lasts: Vec<_> = lines.iter().map(|lines| deciding(lines)).collect();
     let rows_of = |turn: usize| lasts.iter().map(|lasts| lasts[turn].1).collect::<Vec<_>>();

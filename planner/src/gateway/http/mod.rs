@@ -54,7 +54,7 @@ use super::call::Caller;
 const SAMPLES_TABLE: &str = "prometheus";
 /// Bytes that are decompressed between two reservations of memory.
 const INFLATE_STEP_BYTES: u64 = 1 << 20;
-/// Time for which the body of a refused request is still read.
+/// Time for which the body of a rejected request is still read.
 const DISCARD_MAX: Duration = Duration::from_secs(5);
 
 pub fn routes(series_cache_bytes: usize) -> Router {
@@ -165,7 +165,7 @@ pub async fn read_body(caller: &Caller, request: Request) -> Result<Vec<u8>, Sql
     }
 }
 
-/// Skips the body of a refused request. Most clients read the answer only after sending, and would see a reset instead.
+/// Skips the body of a rejected request. Most clients read the answer only after sending, and would see a reset.
 pub async fn discard(body: Body) {
     let _ = timeout(DISCARD_MAX, body.into_data_stream().try_for_each(|_| ready(Ok(())))).await;
 }

@@ -95,7 +95,7 @@ impl Skipped {
     }
 }
 
-/// Refuses a request whose groups have too many columns in all.
+/// Rejects a request whose groups have too many columns in all.
 pub fn check_column_count(count: usize) -> Result<(), SqlError> {
     if count > COLUMNS_MAX {
         return Err(SqlError::new(PROGRAM_LIMIT_EXCEEDED, "a request has too many different sets of tags and fields"));

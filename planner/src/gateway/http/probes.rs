@@ -1,4 +1,4 @@
-//! The questions that InfluxDB's clients ask before they write.
+//! The probes that InfluxDB's clients send before they write.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Writes the points of an HTTP request in one transaction. Missing hypertables and columns are created first, with
-//! the caller's privileges. Senders discard a refused request, so bad points are skipped and the others are kept.
+//! the caller's privileges. Senders discard a rejected request, so bad points are skipped and the others are kept.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Who may connect from where, and how they prove who they are: rules in the form of PostgreSQL's `pg_hba.conf`. The
+//! Host-based authentication: rules in the form of PostgreSQL's `pg_hba.conf`. The
 //! first rule that fits a connection decides. A line that is not understood is an error, and is never skipped.
 
 mod fields;

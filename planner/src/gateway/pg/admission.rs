@@ -1,4 +1,4 @@
-//! Who may open a session: rules, passwords, and the limits of a role.
+//! Login checks: rules, passwords, and the limits of a role.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ use super::tls::{Identity, Tls};
 use super::wire::Wire;
 use super::{Door, sasl};
 
-/// Longest wait for the newest roles and databases. It outlasts an election, so that only a lost quorum refuses logins.
+/// Longest wait for the newest roles and databases. It outlasts an election, so that only a lost quorum fails logins.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A role that may open sessions in a database.
@@ -139,7 +139,7 @@ pub async fn authorize(
     login.finish(is_proven).map_err(Ended::Fatal)
 }
 
-/// A login at any door, between the choice of its rule and the check of its password.
+/// A login at any front end, between the choice of its rule and the check of its password.
 pub(crate) struct Login<'a> {
     admission: &'a Admission,
     context: &'a GatewayContext,
@@ -191,7 +191,7 @@ impl<'a> Login<'a> {
         decided
     }
 
-    /// Decides again for a connection that has logged in before. Only a refusal is logged.
+    /// Decides again for a connection that has logged in before. Only a rejection is logged.
     pub(crate) fn repeat(self, is_proven: bool) -> Result<Permit, SqlError> {
         let Visitor { address, user, .. } = self.visitor;
         let decided = self.check_proof(is_proven).and_then(|()| self.check_role(is_proven));

@@ -1,6 +1,6 @@
 //! Memory for messages from clients, with one budget for all connections of a gateway. Each connection has a small
 //! share that is not counted. Longer messages take memory from the budget. If it is exhausted, they wait, and are
-//! refused after some time. So the memory of a node is limited whatever the number of clients.
+//! rejected after some time. So the memory of a node is limited whatever the number of clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -38,7 +38,7 @@ impl Budget {
         Self { units, bytes_max, wait_max: WAIT_MAX, waiting: AtomicUsize::new(0) }
     }
 
-    /// Refuses a message that is longer than the whole budget. `bytes` is the announced length.
+    /// Rejects a message that is longer than the whole budget. `bytes` is the announced length.
     pub fn check(&self, bytes: usize) -> Result<(), SqlError> {
         if bytes.saturating_sub(SHARE_BYTES) <= self.bytes_max {
             return Ok(());
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_held_is_not_asked_for_again() {
+    async fn reserved_memory_is_not_reserved_twice() {
         let budget = Budget::new(3 * UNIT_BYTES);
         let mut held = Held::default();
         for (bytes, units) in [(0, 0), (1, 1), (UNIT_BYTES, 1), (2 * UNIT_BYTES, 2), (1, 2)] {
@@ -140,14 +140,14 @@ mod tests {
     }
 
     #[test]
-    fn what_could_never_be_held_is_refused_at_once() {
+    fn oversized_messages_are_rejected_at_once() {
         let budget = Budget::new(1 << 20);
         assert_eq!(budget.check(SHARE_BYTES + (1 << 20)), Ok(()));
         assert_eq!(budget.check(SHARE_BYTES + (1 << 20) + 1).unwrap_err().sqlstate, "53200");
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_more_than_there_is() {
+    async fn requests_beyond_the_budget_do_not_wait() {
         let budget = Budget::new(1 << 20);
         let mut held = Held::default();
         budget.cover(&mut held, 1 << 20).await.unwrap();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_waits_for_memory_and_is_refused_in_the_end() {
+    async fn waiting_for_memory_times_out() {
         let mut budget = Budget::new(2 * UNIT_BYTES);
         let bytes = 2 * UNIT_BYTES;
         let (mut first, mut second) = (Held::default(), Held::default());

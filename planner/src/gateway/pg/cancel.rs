@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_cause_is_told() {
+    fn the_first_cause_is_reported() {
         let registry = Registry::new(NodeId(3));
         let registered = registry.register(4);
         let running = start(&registered);

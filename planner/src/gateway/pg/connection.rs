@@ -69,7 +69,7 @@ pub async fn serve(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Resul
     };
     let _open = Open::count(door);
     let keepalive = Keepalive::begin(wire.socket());
-    let keepalive = keepalive.inspect_err(|error| debug!(%peer, %error, "no keepalive for this client")).ok();
+    let keepalive = keepalive.inspect_err(|error| debug!(%peer, %error, "could not enable keepalive")).ok();
     let recorder = recording::recorder(&door.context, &session);
     recorder.note_login();
     let mut connection = Connection {
@@ -242,7 +242,7 @@ impl Connection<'_> {
         if let Some(keepalive) = &mut self.keepalive
             && let Err(error) = keepalive.follow(&self.session, self.wire.socket())
         {
-            debug!(%error, "the keepalive that the client wants cannot be set");
+            debug!(%error, "could not apply the session's keepalive settings");
         }
     }
 

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_bad_row_is_told_with_its_place() {
+    async fn a_bad_row_is_reported_with_its_position() {
         let error = decoded(b"1,x\nq,y\n", 3).await.unwrap_err();
         assert_eq!(error.sqlstate, "22P02");
         assert_eq!(error.context.as_deref(), Some("COPY t, line 2, column a: \"q\""));

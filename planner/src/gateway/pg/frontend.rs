@@ -105,7 +105,7 @@ pub enum Target {
 }
 
 impl Frame {
-    /// Parses the message. `encoding` is that of the client's texts.
+    /// Parses the message. `encoding` is that of the client's strings.
     pub fn request(&self, encoding: Encoding) -> Result<Request, SqlError> {
         if let Some(refusal) = &self.refusal {
             return Err(refusal.clone());
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_with_a_bad_kind_or_length_is_refused() {
+    fn invalid_headers_are_rejected() {
         for bytes in
             [&b"p\0\0\0\x08"[..], b"\x00", b"Q\0\0\0\x03", b"Q\xff\xff\xff\xff", b"S\0\0\x27\x11", b"Q\x40\0\0\0"]
         {
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn short_long_and_senseless_bodies_are_refused_without_a_panic() {
+    fn malformed_bodies_are_rejected_without_a_panic() {
         assert_eq!(refused(b'Q', b"SELECT 1").1, "invalid string in message");
         assert_eq!(refused(b'Q', b"a\0b").1, "invalid message format");
         assert_eq!(refused(b'B', b"\0\0\0\x09").1, "insufficient data left in message");
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_of_a_bind_is_refused() {
+    fn truncated_binds_are_rejected() {
         let whole = b"p\0s\0\0\x01\0\x01\0\x02\0\0\0\x02hi\xff\xff\xff\xff\0\x01\0\x01";
         for end in 0..whole.len() {
             assert!(request(b'B', &whole[..end]).is_err(), "cut at {end}");

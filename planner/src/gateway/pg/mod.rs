@@ -1,4 +1,4 @@
-//! The PostgreSQL door: protocol 3.0 and 3.2 on TCP.
+//! The PostgreSQL front end: protocol 3.0 and 3.2 on TCP.
 //!
 //! Layouts of outgoing messages are pgwire's. The connection loop is our own, because cancellation, COPY, pipelining
 //! and the recovery after errors all need both the socket and the session. Each connection has its own task, so a
@@ -112,7 +112,7 @@ impl Door {
     }
 }
 
-/// Accepts clients until the door closes. Then waits up to `drain` for their connections to end.
+/// Accepts clients until the front end closes. Then waits up to `drain` for their connections to end.
 pub async fn accept(door: Arc<Door>, listener: TcpListener, drain: Duration) {
     let mut tasks = JoinSet::new();
     loop {
@@ -121,7 +121,7 @@ pub async fn accept(door: Arc<Door>, listener: TcpListener, drain: Duration) {
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
                     // Cancel requests and clients in their start-up need tasks beyond the sessions. Above twice the
-                    // limit, clients are refused without reading anything.
+                    // limit, clients are rejected without reading anything.
                     let crowded = tasks.len() >= door.connections_max.saturating_mul(2);
                     tasks.spawn(serve(Arc::clone(&door), stream, peer, crowded));
                 }
@@ -139,7 +139,7 @@ pub async fn accept(door: Arc<Door>, listener: TcpListener, drain: Duration) {
 
 pub(super) async fn finish(door: &Door, mut tasks: JoinSet<()>, drain: Duration) {
     if !wait_for_all(&mut tasks, Instant::now() + drain).await {
-        info!(connections = tasks.len(), "drain time is over, canceling what still runs");
+        info!(connections = tasks.len(), "drain timed out; canceling running statements");
         door.overdue.cancel();
         door.registry.cancel_all(Cause::Shutdown);
         wait_for_all(&mut tasks, Instant::now() + CANCEL_GRACE).await;
@@ -179,12 +179,12 @@ async fn serve(door: Arc<Door>, stream: TcpStream, peer: SocketAddr, crowded: bo
         Ok(Ok(())) => return,
         Ok(Err(ended)) => ended,
         Err(_) => {
-            error!(%peer, "a connection panicked; it is closed, the others go on");
+            error!(%peer, "connection panicked and was closed");
             Ended::Fatal(SqlError::new(INTERNAL_ERROR, "internal error: the connection's task panicked"))
         }
     };
     if let Ended::Fatal(error) = ended {
-        debug!(%peer, error = %error, "connection refused or ended");
+        debug!(%peer, error = %error, "connection rejected or ended");
         door.counters.note_error(&error);
         farewell(&mut wire, &error).await;
     }

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_read_as_declared_and_given_as_wanted() {
+    fn declared_types_are_converted_to_expected_ones() {
         assert_eq!(read(&SqlType::Int4, 0, false, b"7"), Ok(ScalarValue::Int32(Some(7))));
         assert_eq!(read(&SqlType::Int4, 23, true, b"\0\0\0\x07"), Ok(ScalarValue::Int32(Some(7))));
         assert_eq!(read(&SqlType::Int8, 23, true, b"\0\0\0\x07"), Ok(ScalarValue::Int64(Some(7))));

@@ -141,7 +141,7 @@ impl Connection<'_> {
         let counts =
             running.watch(self.wire, self.session.dml().execute_batch(prepared, &batch.values, running.token())).await;
         let Some(counts) = counts.map_err(|error| running.explain(error))? else {
-            // Smaller batches close in on a refused row, and fit between two upserts of one key.
+            // Smaller batches close in on a rejected row, and fit between two upserts of one key.
             self.batch_max = batch.is_described.len() / 4;
             return Ok(false);
         };

@@ -1,6 +1,6 @@
 //! Converts messages for clients whose encoding is not UTF-8. Messages are created in UTF-8, and converted before they
 //! are sent. Rows and COPY data are converted by the modules that create them, since only those know which fields are
-//! texts.
+//! strings.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use meridian_pgtypes::{Encoding, ValueError};
@@ -12,7 +12,7 @@ use super::frontend::HEAD_BYTES;
 /// Size of a column's data after its name in a RowDescription: two identifiers, two numbers, a modifier and a format.
 const COLUMN_BYTES: usize = 18;
 
-/// Converts the texts of all messages from `start` on. The output must end with a complete message.
+/// Converts the strings of all messages from `start` on. The output must end with a complete message.
 pub fn recode(output: &mut BytesMut, start: usize, encoding: Encoding) {
     if encoding.is_utf8() || output[start..].is_ascii() {
         return;
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_a_row_are_rewritten_where_they_are_texts() {
+    fn only_string_fields_are_recoded() {
         let mut output = BytesMut::new();
         let place = begin_message(&mut output, b'D');
         output.put_slice(b"\0\x03\0\0\0\x02\xc3\xbc\xff\xff\xff\xff\0\0\0\x02\xc3\xbc");

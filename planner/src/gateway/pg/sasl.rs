@@ -11,7 +11,7 @@ use super::frontend::utf8;
 use super::wire::Wire;
 
 const PLAIN: &str = "SCRAM-SHA-256";
-/// The same with channel binding, which shows that nobody stands between client and server.
+/// The same with channel binding, which rules out a man in the middle.
 const BOUND: &str = "SCRAM-SHA-256-PLUS";
 /// Longest message of a client that is not logged in.
 const MESSAGE_BYTES_MAX: usize = 10_000;

@@ -106,7 +106,7 @@ impl Connection<'_> {
     }
 }
 
-/// Refuses the statements that cannot be undone if a later one of the same text fails.
+/// Rejects the statements that cannot be undone if a later one of the same text fails.
 fn check_may_be_among_others(statement: &Statement) -> Result<(), SqlError> {
     match statement {
         Statement::Database(of) if matches!(of.action, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) => {

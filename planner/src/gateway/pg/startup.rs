@@ -92,7 +92,7 @@ pub struct Startup {
     unknown: Vec<String>,
 }
 
-/// `identity`: the server's certificate; without one, requests for TLS are refused.
+/// `identity`: the server's certificate; without one, requests for TLS are rejected.
 pub async fn negotiate(wire: &mut Wire, identity: Option<&Identity>) -> Result<Opening, Ended> {
     if let Some(identity) = identity
         && wire.begins_encrypted().await?
@@ -208,7 +208,7 @@ fn enter(
     if door.counters.connections_open.get() >= door.connections_max as u64 {
         return Err(too_many());
     }
-    debug!(%peer, user = startup.user, database = startup.database, "client comes in");
+    debug!(%peer, user = startup.user, database = startup.database, "client connected");
     let Startup { version, settings, unknown, .. } = startup;
     let mut session = permit.open(&door.context, settings)?;
     let granted = grant_version(version);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_startup_packets_are_refused() {
+    fn bad_startup_packets_are_rejected() {
         assert_eq!(refused(2 << 16, b"\0").0, "0A000");
         assert_eq!(refused(SSL_REQUEST, b"").1, "unsupported frontend protocol 1234.5679: server supports 3.0 to 3.2");
         for body in [&b""[..], b"user", b"user\0", b"user\0meridian", b"user\0meridian\0", b"\0\0", b"user\0\0\0\0x"] {

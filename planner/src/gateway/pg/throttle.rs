@@ -13,7 +13,7 @@ use tokio::time::Instant;
 const FAILURES_FREE: u32 = 10;
 /// Time between two passwords of an address after that. Nobody is locked out, since many may share one address.
 const PACE: Duration = Duration::from_millis(200);
-/// Longest wait for a turn. Without a bound, abandoned attempts would delay an address for hours.
+/// Longest delay of a login. Without a bound, abandoned attempts would delay an address for hours.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Time without a wrong password after which an address starts afresh.
 const FORGIVEN_AFTER: Duration = Duration::from_secs(60);

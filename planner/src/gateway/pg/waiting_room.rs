@@ -81,7 +81,7 @@ where
             },
         }
     }
-    // These clients are already refused, and need no gateway to receive the rest of their answer.
+    // These clients are already rejected, and need no gateway to receive the rest of their answer.
     clients.detach_all();
     listener
 }
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_hears_at_once_what_the_node_waits_for_and_later_ones_are_left_to_the_gateway() {
+    async fn clients_get_the_wait_reason_until_the_gateway_starts() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let room = WaitingRoom::open(listener, Admission::load(Default::default()).unwrap(), || {

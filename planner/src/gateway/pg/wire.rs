@@ -96,7 +96,7 @@ impl Wire {
         &mut self.output
     }
 
-    /// The character encoding of the client's texts.
+    /// The character encoding of the client's strings.
     pub fn encoding(&self) -> Encoding {
         self.encoding
     }
@@ -512,7 +512,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_that_nobody_could_hold_is_refused_and_passed_over() {
+    async fn oversized_messages_are_rejected_and_skipped() {
         let (mut wire, mut client) = pair().await;
         let sender = tokio::spawn(async move {
             client.write_all(&message(b'Q', &vec![b'x'; 4 << 20])).await.unwrap();
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_message_takes_of_the_budget_until_it_is_served() {
+    async fn long_messages_reserve_memory_until_served() {
         let (mut wire, mut client) = pair().await;
         let sender = tokio::spawn(async move {
             client.write_all(&message(b'Q', &vec![b'x'; BUDGET_BYTES / 2])).await.unwrap();

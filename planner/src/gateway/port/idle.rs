@@ -1,4 +1,4 @@
-//! Which connection makes room for a new one. Agents keep theirs open for ever, and connect again when it is closed.
+//! Evicts an idle connection for a new one. Agents keep theirs open for ever, and connect again when it is closed.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 

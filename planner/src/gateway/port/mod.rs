@@ -1,5 +1,5 @@
-//! The port of the gRPC and HTTP doors, and of the console. As on the SQL port, the client chooses TLS and the access
-//! rules decide. Every request is authenticated before its body is read.
+//! The port of the gRPC and HTTP front ends, and of the console. As on the SQL port, the client chooses TLS and the
+//! access rules decide. Every request is authenticated before its body is read.
 
 mod credentials;
 mod idle;
@@ -52,7 +52,7 @@ struct Port {
     door: Arc<Door>,
     grpc: Router,
     http: Router,
-    /// Turns for running calls, as many as there may be SQL connections.
+    /// Permits for running calls, as many as there may be SQL connections.
     turns: Arc<Semaphore>,
 }
 
@@ -147,7 +147,7 @@ impl Port {
             return response;
         }
         if let Some(response) = console::file(head.uri.path()) {
-            // The login would otherwise be refused only after its password has travelled in the clear.
+            // The login would otherwise be rejected only after its password has travelled in the clear.
             let redirect = if self.door.demands_tls(&peer).await { console::redirect_to_tls(&head) } else { None };
             return console::guarded(redirect.unwrap_or(response));
         }

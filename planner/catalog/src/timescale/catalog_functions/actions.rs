@@ -33,7 +33,7 @@ impl Call {
         let action =
             Some(Action { owner: self.catalog.actor.role, check: self.check_config(check.as_deref(), &config)? });
         let Reply::Job(id) = self.catalog.change_now(Command::AllocateJob).await? else {
-            return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no id to a job"));
+            return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
         };
         let next_start = schedule.initial_start.or(Some(TimeUs(self.environment.statement_us)));
         let history = JobHistory { next_start, ..JobHistory::default() };

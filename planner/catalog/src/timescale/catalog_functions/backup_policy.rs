@@ -59,7 +59,7 @@ pub(super) async fn add(mut call: Call) -> Answer {
     }
     runner.locations.open(Url::Backup).await?;
     let Reply::Job(id) = call.catalog.change_now(Command::AllocateJob).await? else {
-        return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no id to a job"));
+        return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
     };
     let job = Job {
         database: call.catalog.view.current_database(),

@@ -107,8 +107,8 @@ pub(super) async fn create_restore_point(mut call: Call) -> Answer {
         return Err(invalid(&format!("the name of a restore point must have 1 to {NAME_BYTES_MAX} bytes")));
     }
     let (snapshot, taken) = call.snapshot_to_name(&runner, &name).await?;
-    // A later mark of the same period replaces the snapshot's, so the point lies behind that period. The wait keeps
-    // the caller's next commit out of it.
+    // A later time index entry of the same period replaces the snapshot's, so the point comes after that period. The
+    // wait keeps the caller's next commit out of it.
     let at = taken.0 + MARK_SPACING_US;
     tokio::time::sleep(Duration::from_micros((at - clock_us()).clamp(0, MARK_SPACING_US).unsigned_abs())).await;
     let setting = Command::SetSetting { name: format!("{RESTORE_POINT_PREFIX}{name}"), value: Some(at.to_string()) };

@@ -87,7 +87,7 @@ async fn invite(cluster: &Cluster, name: &str, address: &str) -> Result<(), SqlE
         _ => {
             let message = format!("could not connect to \"{name}\": no new data node waits at {address}");
             return Err(SqlError::new(SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, message)
-                .with_hint("Run `meridian start --role data` there, with an empty folder."));
+                .with_hint("Run `meridian start --role data` there, with an empty directory."));
         }
     }
     let mut views = cluster.catalog.subscribe();
@@ -127,7 +127,7 @@ async fn delete(mut call: Call) -> Answer {
     let (_repartition, drops_database) = (call.flag()?, call.is_set()?);
     call.place_now(PlacementCommand::DeleteNode { node: node.id, force }).await?;
     if drops_database {
-        call.environment.tell("WARNING", format!("the data folder of \"{name}\" is not deleted"), None);
+        call.environment.tell("WARNING", format!("the data directory of \"{name}\" is not deleted"), None);
     }
     Ok(true.into())
 }
@@ -204,7 +204,7 @@ impl Call {
         Ok(())
     }
 
-    /// Refuses a change that ROLLBACK could not undo.
+    /// Rejects a change that ROLLBACK could not undo.
     pub(super) fn check_no_block(&self) -> Result<(), SqlError> {
         self.environment.check_may_maintain(self.name)?;
         if self.catalog.is_in_block {

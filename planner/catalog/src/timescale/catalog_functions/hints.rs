@@ -1,4 +1,4 @@
-//! Functions that steer how TimescaleDB stores chunks. Chunk skipping is an index, and the others are refused.
+//! Functions that steer how TimescaleDB stores chunks. Chunk skipping is an index, and the others are rejected.
 
 use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
@@ -23,7 +23,7 @@ pub(super) async fn enable_skipping(mut call: Call) -> Answer {
         call.environment.tell("NOTICE", format!("already enabled for column \"{}\", skipping", column.name), None);
     } else {
         let Reply::Oid(oid) = call.catalog.change_now(Command::AllocateOids { count: 1 }).await? else {
-            return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no OID"));
+            return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no OID"));
         };
         let name = format!("{}_{}", table.name, column.name);
         // The OID makes the name unique without a lock on the schema.

@@ -119,7 +119,7 @@ impl Call {
     }
 }
 
-/// Refuses any check of a policy's configuration but the built-in one, which always runs.
+/// Rejects any check of a policy's configuration but the built-in one, which always runs.
 fn check_built_in(check: Option<&str>) -> Result<(), SqlError> {
     match check.filter(|name| name.strip_suffix("_check").and_then(Policy::of_procedure).is_none()) {
         Some(name) => {

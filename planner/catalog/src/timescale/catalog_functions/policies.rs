@@ -34,7 +34,7 @@ use crate::statement_catalog::StatementCatalog;
 const CHUNKS_AT_ONCE: usize = 8;
 /// Key of the number of chunks that one run of a compression policy handles.
 const CHUNKS_MAX: &str = "maxchunks_to_compress";
-/// Key that marks the policy which CREATE TABLE has added. That policy gives way to one that is asked for.
+/// Key that marks the policy which CREATE TABLE has added. An explicitly added policy replaces it.
 const IS_DEFAULT: &str = "is_default";
 /// Keys of a refresh in batches.
 const BATCH_BUCKETS: &str = "buckets_per_batch";
@@ -220,7 +220,7 @@ pub(super) async fn add_reorder(mut call: Call) -> Answer {
     install(&call, task, schedule, if_not_exists).await
 }
 
-/// `add_compaction_policy`. Its limits are not kept, since the job has nothing to do.
+/// `add_compaction_policy`. Its limits are not stored, since the job has nothing to do.
 pub(super) async fn add_compaction(mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
     let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
@@ -314,7 +314,7 @@ pub(super) async fn new_job(
     schedule: Schedule,
 ) -> Result<Job, SqlError> {
     let Reply::Job(id) = call.catalog.change_now(Command::AllocateJob).await? else {
-        return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no id to a job"));
+        return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
     };
     let next_start = schedule.initial_start.unwrap_or(TimeUs(call.environment.statement_us));
     Ok(Job {
@@ -347,7 +347,7 @@ fn id_key(procedure: &str) -> &'static str {
     if procedure == REFRESH_POLICY { "mat_hypertable_id" } else { "hypertable_id" }
 }
 
-/// `remove_retention_policy` and its kin. That of aggregates has two flags of the same meaning.
+/// `remove_retention_policy` and similar functions. The one for aggregates has two flags of the same meaning.
 pub(super) async fn remove(policy: Policy, mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
     let (relation, if_exists) = (call.text()?, call.flag()?.max(call.flag()?) == Some(true));
@@ -407,7 +407,7 @@ pub(super) fn application_name(job: &Job) -> String {
     format!("{} [{}]", job.name.as_deref().unwrap_or(title), job.id)
 }
 
-/// What a policy does, read from its configuration.
+/// A policy's work, read from its configuration.
 pub(super) struct Task {
     policy: Policy,
     pub table: Arc<Table>,
@@ -469,13 +469,13 @@ impl Task {
             Policy::Refresh => Work::of_window(&table, config, catalog)?,
             Policy::Reorder | Policy::Compaction => Work::Nothing,
         };
-        // Stored configurations are compared as texts.
+        // Stored configurations are compared as strings.
         let mut config = config.clone();
         config.sort_all_objects();
         Ok(Self { policy, table, work, config: config.to_string() })
     }
 
-    /// The policy beside which this one cannot stand, other than the job `own`.
+    /// The policy that conflicts with this one, other than the job `own`.
     fn rival(&self, own: Option<JobId>, catalog: &StatementCatalog) -> Result<Option<Arc<Job>>, SqlError> {
         let yielding = [own, catalog.default_policy_of(self.table.id)];
         for job in

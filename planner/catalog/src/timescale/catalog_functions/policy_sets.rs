@@ -1,5 +1,5 @@
-//! `add_policies` and its kin of `timescaledb_experimental`, which handle all policies of a continuous aggregate in one
-//! call. A call checks everything first, and then changes the catalog by one entry.
+//! `add_policies` and the related functions of `timescaledb_experimental`, which handle all policies of a continuous
+//! aggregate in one call. A call checks everything first, and then changes the catalog by one entry.
 
 use std::sync::Arc;
 
@@ -225,7 +225,7 @@ fn config_of(job: &Job) -> Config {
     serde_json::from_str(&job.config).unwrap_or_default()
 }
 
-/// The remaining arguments, which are texts or an array of them.
+/// The remaining arguments, which are strings or an array of them.
 fn names(call: &mut Call) -> Vec<String> {
     let mut names = Vec::new();
     for value in call.values.by_ref().filter(|value| !value.is_null()) {

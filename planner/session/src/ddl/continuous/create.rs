@@ -40,7 +40,7 @@ const INTERVAL_FACTOR: i64 = 10;
 /// An aggregate that has passed all checks.
 struct Design {
     query: String,
-    /// Columns of the materialization. Those of the view come first.
+    /// Columns of the materialization. The view's columns come first.
     columns: Vec<Column>,
     shown_count: usize,
     bucket: usize,
@@ -148,7 +148,7 @@ impl Design {
         Ok(table.id)
     }
 
-    /// Equal space keys, copies and nodes put the materialization into the placement group of its source.
+    /// Equal space keys, replica counts and nodes put the materialization into the placement group of its source.
     fn dimensions(&self, table: Name, catalog: &StatementCatalog) -> HypertableCall {
         let bucket = &self.columns[self.bucket];
         let interval_max = match bucket.sql_type {

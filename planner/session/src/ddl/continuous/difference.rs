@@ -70,7 +70,7 @@ impl DdlExecutor<'_> {
         let mut rows = self.rows_for(table, &stored_rows, catalog, cancel).await?;
         while let Some(batch) = rows.try_next().await? {
             let gone = chosen(table, &batch, |hash| stored.contains_key(&hash))?;
-            // A deletion takes all equal rows (R19), so the confirmed ones are written again.
+            // A tombstone hides all equal rows (R19), so the confirmed ones are written again.
             let come =
                 chosen(table, &gone, |hash| stored.get_mut(&hash).is_some_and(|of| take_one(&mut of.confirmed)))?;
             self.write_rows(table, [gone, come], stamp, &mut written).await?;

@@ -1,5 +1,5 @@
 //! Refreshes an aggregate. The source's changes and its rows are read at one snapshot. The new rows and the new
-//! progress are one commit, so a refresh that fails has done nothing.
+//! watermark are one commit, so a refresh that fails has done nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -134,7 +134,7 @@ impl DdlExecutor<'_> {
         Ok(times.ranges().map(|times| grid.around(times)).chain(refresh.is_forced.then_some(refresh.window)).collect())
     }
 
-    /// Locks the aggregate's oldest chunk. This only saves work: the catalog refuses the second of two refreshes.
+    /// Locks the aggregate's oldest chunk. This only saves work: the catalog rejects the second of two refreshes.
     async fn await_other_refresh(&mut self, view: u32, cancel: &CancellationToken) -> Result<(), SqlError> {
         let catalog = self.session.describing_catalog(false).await?;
         let oldest = catalog.view.chunks_of(find(&catalog, view)?.materialization.id).map(|chunk| chunk.id).min();

@@ -1,5 +1,5 @@
-//! Stores the changes of one operation one at a time, so that the code for each row sees the earlier ones. Keys are
-//! still judged as a whole: a row whose new key is taken waits for the end, since a later row may free that key.
+//! Stores the changes of one operation one at a time, so that each row's routines see the earlier ones. Keys are
+//! still checked as a whole: a row whose new key is taken waits for the end, since a later row may free that key.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use crate::statement_snapshot::StatementSnapshot;
 pub(crate) struct ChangeSequence {
     pub table: Arc<Table>,
     pub pending: Arc<PendingSet>,
-    /// Hashes of the rows that have twins; `None` if any row may have one.
+    /// Hashes of the rows that have duplicates; `None` if any row may have one.
     repeated: Option<HashSet<u128>>,
     /// Old and new versions of the rows that wait for their keys.
     postponed: Vec<(RecordBatch, RecordBatch)>,
 }
 
 impl ChangeSequence {
-    /// For rows that are not known in advance, or that lack some of their twins.
+    /// For rows that are not known in advance, or that lack some of their duplicates.
     pub fn for_any_rows(table: &Arc<Table>) -> Self {
         Self { table: Arc::clone(table), pending: Arc::default(), repeated: None, postponed: Vec::new() }
     }
 
-    /// For rows that include all of their twins. Their first columns are the table's.
+    /// For rows that include all of their duplicates. Their first columns are the table's.
     pub fn for_rows(table: &Arc<Table>, rows: &RecordBatch) -> Result<Self, SqlError> {
         let hashes = hashes_of_rows(table, rows)?;
         let mut seen = HashSet::new();
@@ -91,7 +91,7 @@ impl ConstraintChecker {
         let ChangeSequence { table, pending, repeated, .. } = sequence;
         let hashes = hashes_of_rows(table, &gone)?;
         pending.check_unchanged(table, &hashes)?;
-        // The code that runs for the next row must find the twins of this one, so they cannot wait for the last row.
+        // The next row's routines must find this row's duplicates, so they cannot wait for the last row.
         let has_twins = may_have_twins(table)
             && repeated.as_ref().is_none_or(|repeated| hashes.iter().any(|hash| repeated.contains(hash)));
         let snapshot =

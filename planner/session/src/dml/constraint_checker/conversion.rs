@@ -35,7 +35,7 @@ pub(super) fn equal_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -> R
     Ok(builder.finish())
 }
 
-/// The values as an assignment stores them: rounded, and refused with 22003 if they are out of range.
+/// The values as an assignment stores them: rounded, and rejected with 22003 if they are out of range.
 pub(super) fn assigned_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -> Result<ArrayRef, SqlError> {
     if *values.data_type() == to.arrow() {
         return Ok(Arc::clone(values));

@@ -125,7 +125,7 @@ impl Reference {
         Dangling { table: referring.id, constraint: self.oid, timing: self.timing, values, was_deleted }
     }
 
-    /// Refuses a row whose value lies beyond the type of the key, such as a large bigint that refers to an integer.
+    /// Rejects a row whose value is out of the key type's range, such as a large bigint that refers to an integer.
     fn check_fits(
         &self,
         referring: &Table,
@@ -146,7 +146,7 @@ impl Reference {
         Err(self.error(referring, referenced, &key, false))
     }
 
-    /// Refuses a row that has NULL in only some columns of a key with MATCH FULL.
+    /// Rejects a row that has NULL in only some columns of a key with MATCH FULL.
     fn check_match(&self, referring: &Table, rows: &RecordBatch) -> Result<(), SqlError> {
         let nulls = |row: usize| self.positions.iter().filter(|position| rows.column(**position).is_null(row)).count();
         if !self.is_full || !(0..rows.num_rows()).any(|row| (1..self.positions.len()).contains(&nulls(row))) {

@@ -42,7 +42,7 @@ impl Admitted {
     }
 }
 
-/// The fate of new rows, as far as the first one that is refused.
+/// The outcome for new rows, up to the first rejected one.
 #[derive(Default)]
 struct Verdict {
     is_new: Vec<bool>,
@@ -195,7 +195,7 @@ impl ConstraintChecker {
         self.lock_keys(table, rows, &watch.hashes(rows)?).await
     }
 
-    /// Checks whether the keys of new rows are free. A row whose key exists is refused, skipped, or changes the
+    /// Checks whether the keys of new rows are free. A row whose key exists is rejected, skipped, or changes the
     /// existing row, depending on ON CONFLICT.
     pub(crate) async fn admit(
         &mut self,
@@ -291,7 +291,7 @@ impl ConstraintChecker {
         })
     }
 
-    /// Admits rows by one lookup. `None` if the fate of a row may depend on the update by an earlier one.
+    /// Admits rows by one lookup. `None` if the outcome for a row may depend on the update by an earlier one.
     async fn admit_together(
         &mut self,
         watch: &mut Watch,

@@ -20,7 +20,7 @@ use crate::dml::policy_checker::{PolicyChecker, PolicyChecks};
 use crate::dml::rows::RowMaker;
 use crate::statement_snapshot::StatementSnapshot;
 
-/// How the rows of a statement meet known ones.
+/// The rules for merging a statement's rows into stored ones.
 #[derive(Default)]
 pub(crate) struct Merging {
     /// Positions of the columns in which the rows of one point agree.
@@ -36,14 +36,14 @@ pub(crate) struct Merging {
     pub refused: Vec<(usize, SqlError)>,
 }
 
-/// The fate of a batch. Rows are numbered through: the stored ones, then the offered ones.
+/// The outcome for a batch. Rows are numbered consecutively: the stored ones, then the offered ones.
 #[derive(Default)]
 struct Verdict {
     /// The last row of each new point.
     new: Vec<u32>,
     /// Stored rows that change, each with the last row of its point.
     changed: Vec<(u32, u32)>,
-    /// Refused rows, each with the key that it violates.
+    /// Rejected rows, each with the key that it violates.
     refused: Vec<(usize, usize)>,
 }
 

@@ -17,7 +17,7 @@ use crate::dml::update_delete::hashes_of_rows;
 pub(crate) struct Replaced {
     /// In the order of writing, so that a rollback within the statement takes back the last ones.
     batches: Vec<ReplacedBatch>,
-    /// Tables in which twins of replaced rows were written again.
+    /// Tables in which duplicates of replaced rows were written again.
     spared: HashSet<TableId>,
 }
 
@@ -81,8 +81,8 @@ impl Replaced {
 }
 
 impl ReplacedFilter {
-    /// Which rows are not replaced yet. Of two changes of a row only one takes place, as in PostgreSQL. The action of a
-    /// foreign key would come on top of the change there, so such a row fails the statement.
+    /// The rows that are not replaced yet. Of two changes of a row only one takes place, as in PostgreSQL. The action
+    /// of a foreign key would come on top of the change there, so such a row fails the statement.
     ///
     /// Each replaced copy answers for one row, and is used up by it.
     fn untouched(&mut self, table: &Table, rows: &RecordBatch) -> Result<BooleanArray, SqlError> {

@@ -20,7 +20,7 @@ use crate::dml::write_state::ActiveTriggers;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 
-/// Which rows BEFORE triggers have let pass, with their old and new versions.
+/// The rows that BEFORE triggers have let pass, with their old and new versions.
 pub(crate) type PassedRows = (BooleanArray, RecordBatch, RecordBatch);
 
 /// The transaction, while functions have it, and the rows that they must leave alone.

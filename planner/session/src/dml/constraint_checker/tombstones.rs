@@ -1,5 +1,5 @@
-//! Keeps a tombstone to the rows that its statement chose (R19). A tombstone hides all equal rows that one read saw.
-//! So it carries the command of that read, and the copies that were not chosen are written again.
+//! Limits a tombstone to the rows that its statement chose (R19). A tombstone hides all equal rows that one read saw.
+//! So it carries the command of that read, and the duplicates that were not chosen are written again.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -35,14 +35,14 @@ impl ConstraintChecker {
         Ok(self.writes.change(table, &gone.slice(0, 0), come, stamp, false).await?)
     }
 
-    /// Prepares the deletion of rows whose twins must stay. Returns the snapshot at which to delete them.
+    /// Prepares the deletion of rows whose duplicates must stay. Returns the snapshot at which to delete them.
     pub(crate) async fn spare_twins_of(
         &mut self,
         table: &Arc<Table>,
         gone: &RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<StatementSnapshot, SqlError> {
-        // Twins that the statement has spared before are rows of its own, which its snapshot lacks.
+        // Duplicates that the statement has spared before are rows of its own, which its snapshot lacks.
         self.command.0 += 1;
         let snapshot = StatementSnapshot { command: self.command, unseen: self.command, ..snapshot.clone() };
         let mut twins = Twins::default();
@@ -51,7 +51,7 @@ impl ConstraintChecker {
         Ok(snapshot)
     }
 
-    /// Reads the table as the tombstones at `snapshot` see it, and writes the twins that were not picked again.
+    /// Reads the table as the tombstones at `snapshot` see it, and rewrites the duplicates that were not picked.
     /// `picked`: all picked rows, if they are at hand. Only their times are read then.
     pub(crate) async fn spare_twins(
         &mut self,

@@ -57,7 +57,7 @@ struct Queried {
     stored: StoredRows,
 }
 
-/// Which rows satisfy the condition, and the new values of those rows.
+/// A mask of the rows that satisfy the condition, and their new values.
 type Chosen = (BooleanArray, Vec<ArrayRef>);
 
 impl Upsert {
@@ -105,7 +105,8 @@ impl Upsert {
         self.update.as_ref().is_some_and(|update| update.has_condition)
     }
 
-    /// Which existing rows change, those rows, and their new versions. `offered` has the new row for each row of `old`.
+    /// A mask of the existing rows that change, those rows, and their new versions. `offered` has the new row for each
+    /// row of `old`.
     pub(super) async fn apply(
         &self,
         checker: &ConstraintChecker,

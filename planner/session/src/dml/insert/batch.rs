@@ -1,5 +1,5 @@
 //! Executions of one prepared INSERT that have arrived together, run as one statement. Their keys then share one
-//! request for locks and one lookup. If a row is refused, everything is undone, and the caller finds the place of the
+//! request for locks and one lookup. If a row is rejected, everything is undone, and the caller finds the place of the
 //! error with fewer executions.
 
 use std::sync::Arc;

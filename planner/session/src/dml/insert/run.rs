@@ -163,7 +163,7 @@ impl WriteExecutor<'_> {
         Ok(None)
     }
 
-    /// Stores the buffered changes before a statement that may alter or seal a chunk, which would then refuse them.
+    /// Stores the buffered changes before a statement that may alter or seal a chunk, which would then reject them.
     pub(crate) async fn flush_changes(&mut self) -> Result<(), SqlError> {
         let writes = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut());
         if let Some(writes) = writes.filter(|writes| writes.has_late_pieces()) {
@@ -188,7 +188,7 @@ impl WriteExecutor<'_> {
     }
 
     /// Locks and checks the keys of the row that [`Self::insert_bound`] must add next. Returns false if the statement
-    /// needs the general way, which also reports a violated key.
+    /// needs the general path, which also reports a violated key.
     pub async fn admit_bound(
         &mut self,
         name: &str,

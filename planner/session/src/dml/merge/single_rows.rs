@@ -55,7 +55,7 @@ impl WriteExecutor<'_> {
                 }
                 None => {
                     let mut search = self.search(&merge.matched[action], context).await?;
-                    // A later filter would have this operation's own rows, and so skip their twins.
+                    // A later filter would have this operation's own rows, and so skip their duplicates.
                     (search.seen, search.replaced) = (seen, replaced.or(search.replaced.take()));
                     let loan = if acts { self.session.lend_transaction() } else { None };
                     let changed = search.next_portion(usize::MAX).await;

@@ -147,7 +147,7 @@ impl WriteExecutor<'_> {
             None => change.keys = keys_of(table).map(|(constraint, key)| locked_key(table, constraint, key)).collect(),
         }
         if let Err(error) = check_allowed(&fragment) {
-            debug!(%error, "a change is not pushed down");
+            debug!(%error, "could not push down UPDATE or DELETE");
             return Ok(Err("data nodes cannot evaluate an expression"));
         }
         let all = || (0..found.written.fields().len()).collect();

@@ -97,7 +97,7 @@ impl Call {
         }
     }
 
-    /// How a table uses a node, with the changes of the open transaction.
+    /// A table's attachment to a node, with the changes of the open transaction.
     fn attachment(&self, table: &Table, node: NodeId) -> Attachment {
         let deferred = self.catalog.deferred.as_ref().map(|deferred| deferred.commands()).unwrap_or_default();
         let changed = self.catalog.overlay.jobs.iter().chain(&deferred).rev().find_map(|command| {
