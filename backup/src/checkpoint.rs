@@ -17,7 +17,7 @@ const CHECKPOINT: &str = "backup.checkpoint";
 pub(crate) const UPLOAD_RATIO: u64 = 10;
 
 impl StoreWriter<'_> {
-    /// Saves those of the images that no complete backup has. Returns the checkpoint's size.
+    /// Saves the chunk backups that no complete backup has. Returns the checkpoint's size.
     pub async fn write_checkpoint(&self, mut images: Vec<ChunkImage>, is_full: bool) -> Result<u64, Refusal> {
         let complete = self.listing.last_number();
         images.retain(|image| objects_of(image).any(|object| object.number > complete));
@@ -32,7 +32,7 @@ impl StoreWriter<'_> {
         Ok(object.bytes)
     }
 
-    /// The images of a failed backup, unless a collector has run since. That collector may still be deleting them.
+    /// The chunk backups of a failed backup, unless a collector has run since. It may still be deleting them.
     pub async fn read_checkpoint(&self, is_full: bool) -> Vec<ChunkImage> {
         let object = self.last_checkpoint(is_full).filter(|object| object.number > self.listing.last_number());
         let Some(object) = object else { return Vec::new() };

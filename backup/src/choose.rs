@@ -1,4 +1,4 @@
-//! Finds the backup that a user means, and the mark at which its images are cut (R37).
+//! Finds the backup that a user means, and the timestamp at which its chunk backups are cut (R37).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -202,14 +202,14 @@ impl Source {
         view.role_by_name(self.role_name(old)?).map(|role| role.id)
     }
 
-    /// The chunks with their images, which are in the same order.
+    /// The chunks with their chunk backups, which are in the same order.
     pub fn chunks(&self) -> impl Iterator<Item = (&Chunk, &wire::ChunkImage)> {
         let chunks =
             self.catalog.iter().filter_map(|of| if let CatalogObject::Chunk(of) = of { Some(of) } else { None });
         chunks.zip(&self.contents.images)
     }
 
-    /// The mark at which one table, or the whole cluster, is restored.
+    /// The time index entry at which one table, or the whole cluster, is restored.
     pub fn mark(&self, as_of: Option<TimeUs>, table: Option<TableId>) -> Result<TimeMark, Refusal> {
         let cut = self.cut;
         let Some(time) = as_of.filter(|time| *time < cut.time) else { return Ok(cut) };
@@ -234,7 +234,7 @@ impl Source {
         Ok(mark)
     }
 
-    /// The object for a restore at a mark. A sequence that was set back since would repeat the ids of those rows.
+    /// The object for a restore at a past time. A sequence that was set back since would repeat the ids of those rows.
     pub fn object_at(&self, mark: TimeMark, mut object: Object) -> Object {
         let ObjectKind::Sequence(sequence) = &mut object.kind else { return object };
         let name = sequence_reached(object.oid);

@@ -26,7 +26,7 @@ pub(crate) struct Cut {
 }
 
 impl Runner {
-    /// The marks reach back to the timestamp `marks_from`.
+    /// The time index entries reach back to the timestamp `marks_from`.
     pub(crate) async fn cut(&self, marks_from: Ts) -> Result<Cut, Refusal> {
         let until = deadline();
         while tokio::time::Instant::now() < until {
@@ -78,7 +78,7 @@ impl Cut {
         self.view.objects().filter(|object| self.has(object.database, &object.namespace))
     }
 
-    /// The backup's contents, given an image for each chunk.
+    /// The backup's contents, given the backup of each chunk.
     pub fn contents(&self, images: Vec<wire::ChunkImage>) -> Result<wire::BackupContents, Refusal> {
         let wire::CutFacts { marks, alterations, gaps, .. } = self.facts.clone();
         let catalog =

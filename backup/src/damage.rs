@@ -20,14 +20,14 @@ impl Source {
         let flaws = chunks.iter().filter_map(|(chunk, image)| {
             let flaw = match chunk.id.0 == image.chunk {
                 true => objects_of(image).find_map(|object| inventory.flaw(object))?,
-                false => format!("chunk {} has no image", chunk.id),
+                false => format!("chunk {} has no chunk backup", chunk.id),
             };
             Some((chunk.id, (*chunk, flaw)))
         });
         Ok(flaws.collect())
     }
 
-    /// Reads an image on which a data node has failed. Neither an outage nor one node's configuration is a flaw of it.
+    /// Reads a chunk backup on which a data node has failed. Neither an outage nor one node's configuration is damage.
     pub async fn confirm_flaw(&self, image: &ChunkImage) -> Result<Option<String>, Refusal> {
         let (cluster, contents) = (self.backup.cluster, self.backup.descriptor.contents.clone().unwrap_or_default());
         self.store.probe(cluster, &contents).await?;

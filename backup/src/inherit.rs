@@ -1,4 +1,4 @@
-//! Chooses the images of earlier backups that a new one can share: those that the store still gives out (R36).
+//! Chooses the chunk backups of earlier backups that a new one can share: those that the store still gives out (R36).
 
 use futures::{StreamExt, stream};
 use meridian_proto::Refusal;
@@ -9,11 +9,11 @@ use crate::writer::StoreWriter;
 
 /// Objects that each backup probes in turn, beside the largest of the oldest ones.
 const SAMPLES: usize = 2;
-/// Images that are probed at a time.
+/// Chunk backups that are probed at a time.
 const PROBES_AT_ONCE: usize = 16;
 
 impl StoreWriter<'_> {
-    /// Removes the images that have another key or a flaw. Returns one of the flaws.
+    /// Removes the chunk backups that have another key or a flaw. Returns one of the flaws.
     pub async fn keep_shareable(&self, images: &mut Vec<ChunkImage>) -> Result<Option<String>, Refusal> {
         images.retain(|image| objects_of(image).all(|object| object.key_id == self.store.key_id()));
         let objects: Vec<&StoredObject> = images.iter().flat_map(objects_of).collect();
@@ -33,7 +33,7 @@ impl StoreWriter<'_> {
         let objects = objects_of(&image).cloned().collect();
         match self.probe(objects).await {
             Ok(()) => Ok(Some(image)),
-            // A store that is down ends the backup here, and not after a timeout for each image.
+            // A store that is down ends the backup here, and not after a timeout for each chunk.
             Err(_) => self.store.clusters().await.map(|_| None),
         }
     }

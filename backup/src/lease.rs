@@ -1,4 +1,4 @@
-//! The workspace that holds a transfer (R34). The catalog refuses every step once another node has ended it.
+//! The pending DDL that holds a transfer (R34). The catalog rejects every step once another node has ended it.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ impl Lease {
         self.propose(WorkspaceStep::Transfer(step)).await
     }
 
-    /// Gives a table of the workspace other columns.
+    /// Gives a table of the pending DDL other columns.
     pub async fn store_columns(&self, table: &Table, columns: Vec<Column>) -> Result<(), Refusal> {
         let schema = TableSchema { version: table.schema.version, columns };
         self.propose(WorkspaceStep::Claim(Claim { table: table.id, schema })).await.map(drop)

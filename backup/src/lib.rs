@@ -1,11 +1,11 @@
 //! Backups and restores, as an access node runs them. Data nodes move the files; this crate tells them which.
 //!
 //! Each operation of the `runner` holds a `lease` in the catalog, and spreads its chunks over their primaries
-//! (`spread`). `take` makes a backup of a `cut`, and `remove` deletes backups. `choose` finds the backup and the mark
-//! that a user means. `load` fills new tables from it, for a whole cluster (`restore`), one table (`restore_table`) or
-//! one database (`restore_database`), if need be without the chunks that have `damage`.
-//! Only a `writer` changes the store, which the copies of a cluster may share.
-//! Dropping the future of an operation cancels it. The next one continues its work (`checkpoint`, `resume`).
+//! (`spread`). `take` makes a backup of a `cut`, and `remove` deletes backups. `choose` finds the backup and the time
+//! index entry that a user means. `load` fills new tables from it, for a whole cluster (`restore`), one table
+//! (`restore_table`) or one database (`restore_database`), if need be without the chunks that have `damage`. Only a
+//! `writer` changes the store, which the copies of a cluster may share. Dropping the future of an operation cancels it.
+//! The next one continues its work (`checkpoint`, `resume`).
 //!
 //! The `archive` has the `differences` between successive cuts as steps, which the `archiver` writes every few seconds.
 //! A restore finds its steps among its `sources`, and `replay`s them (`roll_forward`). A `standby` does so for ever.

@@ -46,7 +46,7 @@ pub struct Restored {
     pub warnings: Vec<String>,
 }
 
-/// Fits an aggregate's progress to rows that were loaded up to an earlier timestamp. It takes the planner to read them.
+/// Fits an aggregate's refresh state to rows that were loaded up to an earlier timestamp. Only the planner reads them.
 pub type RewindProgress = for<'a> fn(&'a Cluster, &'a Continuous, Ts) -> BoxFuture<'a, Result<Progress, Refusal>>;
 
 /// The objects that a restore creates.
@@ -58,7 +58,7 @@ pub(crate) struct Plan {
     pub tables: BTreeMap<TableId, Table>,
     pub objects: Vec<CatalogObject>,
     pub notices: Vec<String>,
-    /// `None` if the progress of all aggregates fits the mark.
+    /// `None` if the refresh state of all aggregates fits the time index entry.
     pub rewind: Option<RewindProgress>,
     /// `None` if no later restore may continue this one.
     pub resumption: Option<Resumption>,
@@ -104,7 +104,7 @@ impl Runner {
             && restored.as_ref().is_err_and(|refusal| refusal.sqlstate() == DISK_FULL)
             && let Err(error) = lease.step(TransferStep::Discard).await
         {
-            warn!(%error, "the chunks of a failed restore are not freed");
+            warn!(%error, "could not free the chunks of a failed restore");
         }
         lease.end().await;
         restored.iter().flat_map(|done| &done.warnings).for_each(|warning| warn!("{warning}"));

@@ -108,7 +108,7 @@ impl StoreWriter<'_> {
         self.confirm().await?;
         let bytes = garbage.bytes;
         self.store.delete_garbage(garbage).await?;
-        info!(task = "backup collector", bytes, "deleted the objects that no backup names");
+        info!(task = "backup collector", bytes, "deleted unreferenced backup objects");
         Ok(())
     }
 }

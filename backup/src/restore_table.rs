@@ -162,7 +162,7 @@ fn find<'a>(source: &'a Source, asked: &TableRestore) -> Option<(&'a Table, Rela
 }
 
 impl<'a> Adoption<'a> {
-    /// Refuses a name at once that the catalog would refuse after the load.
+    /// Rejects a name at once that the catalog would reject after the load.
     fn try_new(source: &'a Source, view: &'a CatalogView, old: &'a Table, new: Relation) -> Result<Self, Refusal> {
         let (namespace, name) = (new.schema.unwrap_or_default(), new.name);
         if namespace != "public" && !view.objects().any(|of| of.kind == ObjectKind::Schema && of.name == namespace) {

@@ -78,7 +78,7 @@ impl Runner {
                 if age >= self.locations.resume_within || blocks_drain(&view, workspace) {
                     match self.discard(workspace).await {
                         Ok(()) => info!(workspace, "discarded an interrupted restore"),
-                        Err(error) => warn!(workspace, %error, "an interrupted restore is not discarded yet"),
+                        Err(error) => warn!(workspace, %error, "could not discard an interrupted restore yet"),
                     }
                 }
             }

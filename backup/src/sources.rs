@@ -107,7 +107,7 @@ impl RestoreSources<'_> {
         if refusal.sqlstate() == SNAPSHOT_TOO_OLD && self.chain.is_some() { Ok(()) } else { Err(refusal) }
     }
 
-    /// The source lacks its images until [`Source::read_images`].
+    /// The source lacks its chunk backups until [`Source::read_images`].
     async fn open_chain(&mut self, StepChain { backup: position, steps }: StepChain) -> Result<Source, Refusal> {
         let Some(name) = steps.last().copied() else { return self.runner.open_source(&self.listed, position).await };
         let (url, backup) = self.listed.backups[position].clone();
@@ -138,7 +138,7 @@ impl RestoreSources<'_> {
 }
 
 impl Source {
-    /// Gives the chunks at the last step their images. A chunk that is newer than the backup gets an empty one.
+    /// Gives the chunks at the last step their chunk backups. A chunk that is newer than the backup gets an empty one.
     pub async fn read_images(&mut self) -> Result<(), Refusal> {
         if self.steps.is_empty() {
             return Ok(());

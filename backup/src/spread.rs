@@ -20,7 +20,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::lease::Lease;
 
-/// Chunks in one request: with ten segments each, 10,000 earlier images are 8 MB.
+/// Chunks in one request: with ten segments each, 10,000 earlier chunk backups are 8 MB.
 const REQUEST_CHUNKS_MAX: usize = 10_000;
 /// Time for which chunks are tried again while none is finished. A failover or a restart takes less.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -164,7 +164,7 @@ impl<'a> Spread<'a> {
 
     async fn note(&mut self, node: NodeId, report: wire::ImageReport, work: &mut impl Work) -> Result<(), Refusal> {
         let chunk = ChunkId(report.chunk);
-        match report.news.ok_or_else(|| Refusal::Protocol("a report without news".to_owned()))? {
+        match report.news.ok_or_else(|| Refusal::Protocol("a data node sent an empty progress report".to_owned()))? {
             News::BytesDue(bytes) => self.progress.bytes += bytes,
             News::BytesDone(bytes) => {
                 self.progress.bytes_done = self.progress.bytes.min(self.progress.bytes_done + bytes)

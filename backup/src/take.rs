@@ -29,7 +29,7 @@ use crate::writer::StoreWriter;
 const CUTS_MAX: usize = 20;
 /// Longest delay of a failed backup's error for its last checkpoint.
 const LAST_CHECKPOINT_WAIT: Duration = Duration::from_secs(5);
-/// Age up to which marks are repeated: the default of `data.history`. A busy cluster has 6,000 of them, in 130 KB.
+/// Age up to which the time index is repeated: `data.history`'s default. That is 6,000 entries or 130 KB when busy.
 const REPEATED_MARKS_US: i64 = 600_000_000;
 /// PostgreSQL's limit for the name of a restore point.
 const NAME_BYTES_MAX: usize = 63;
@@ -53,7 +53,7 @@ pub struct Taken {
 /// A backup while it is taken.
 struct Taking<'a> {
     writer: StoreWriter<'a>,
-    /// The newest image of each chunk, at first those of the backup before.
+    /// The newest backup of each chunk, at first those of the backup before.
     images: BTreeMap<ChunkId, ChunkImage>,
     /// The archived step that ends at the latest cut.
     step: Option<StepName>,
@@ -116,13 +116,13 @@ impl Taking<'_> {
     /// The backup whose files the new one may share (R45). Chunk ids, timestamps and file numbers repeat on other
     /// timelines, and a backup of 0.2.0 may already have mixed up two of them.
     fn pick_base<'b>(&self, earlier: &'b [Backup]) -> Option<&'b Backup> {
-        // A machine that resumes from a snapshot of its memory keeps its era, but does not know of later backups.
+        // A machine that resumes from a memory snapshot keeps its timeline segment, but does not know of later backups.
         let last_known: i64 = self.writer.runner.cluster.catalog.current().setting(LAST_BACKUP)?.parse().ok()?;
         let base = earlier.iter().rfind(|backup| backup.cut().time.0 <= last_known)?;
         self.writer.ownership.timelines.is_after_forks(base.timeline()?.tip()).then_some(base)
     }
 
-    /// Takes over the images of an earlier backup, as far as the store still has them.
+    /// Takes over the chunk backups of an earlier backup, as far as the store still has them.
     async fn inherit(&mut self, earlier: &Backup) -> Result<(), Refusal> {
         let flaw = match self.writer.store.contents(earlier).await {
             Ok(contents) => self.share(contents.images).await?,
@@ -133,7 +133,7 @@ impl Taking<'_> {
         Ok(())
     }
 
-    /// Returns the flaw of an image that cannot be shared.
+    /// Returns the flaw of a chunk backup that cannot be shared.
     async fn share(&mut self, mut images: Vec<ChunkImage>) -> Result<Option<String>, Refusal> {
         let flaw = self.writer.keep_shareable(&mut images).await?;
         self.images.extend(images.into_iter().map(|image| (ChunkId(image.chunk), image)));
@@ -187,7 +187,7 @@ impl Taking<'_> {
     /// Writes the contents, and checks that the store shows every object that they name.
     async fn describe(&mut self, cut: &Cut, name: String) -> Result<Backup, Refusal> {
         let number = self.writer.lease.number;
-        let lacks = |chunk: &Chunk| Refusal::Protocol(format!("chunk {} has no image", chunk.id));
+        let lacks = |chunk: &Chunk| Refusal::Protocol(format!("chunk {} has no chunk backup", chunk.id));
         let images = cut.chunks().map(|chunk| self.images.remove(&chunk.id).ok_or_else(|| lacks(chunk)));
         let contents = cut.contents(images.collect::<Result<_, _>>()?)?;
         let stored = self.writer.store.write(self.writer.cluster, number, contents.encode_to_vec().into()).await?;
@@ -299,8 +299,8 @@ impl Work for Captures<'_> {
     }
 }
 
-/// The timestamp from which on a backup keeps marks. Those of recent backups are repeated, so that dropping one of them
-/// leaves no hole between the others.
+/// The timestamp from which on a backup keeps time index entries. Those of recent backups are repeated, so that
+/// dropping one of them leaves no hole between the others.
 fn marks_from(earlier: &[Backup]) -> Ts {
     let old = earlier.iter().map(Backup::cut).rfind(|cut| cut.time.0 < now().0 - REPEATED_MARKS_US);
     old.map_or(Ts(0), |cut| cut.snapshot)

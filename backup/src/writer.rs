@@ -55,7 +55,7 @@ impl Runner {
             }
             writer.lease.end().await;
             is_claimed?;
-            // Two timelines in step would collide again, but the random marks of their eras differ.
+            // Two timelines in step would collide again, but the nonces of their segments differ.
             skipped = (claim.origin.era.0 >> attempt) & 1;
         }
         Err(Refusal::Unavailable(format!("another timeline of this cluster keeps writing to {}", store.url())))
@@ -84,7 +84,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Refuses a directory that has held the cluster's backups and is empty now, as the mount point of a share is.
+    /// Rejects a directory that has held the cluster's backups and is empty now, as the mount point of a share is.
     pub(crate) async fn open_mounted(&self) -> Result<(Store, ClusterId), Refusal> {
         let (store, cluster) = (self.locations.open(Url::Backup).await?, self.cluster_id().await?);
         let has_backups = self.cluster.confirmed_view(deadline()).await?.setting(LAST_BACKUP).is_some();
@@ -145,7 +145,7 @@ impl StoreWriter<'_> {
         let value = Some(format!("{} {}", self.lease.number, self.store.url()));
         let command = Command::SetSetting { name: LAST_STORE.to_owned(), value };
         if let Err(error) = self.runner.cluster.meta.propose(command, deadline()).await {
-            warn!(%error, "the store of the last backup is not noted");
+            warn!(%error, "could not record the store of the last backup");
         }
     }
 

@@ -20,7 +20,7 @@ use crate::options::WriterOptions;
 use crate::row::Row;
 use crate::v1::{BatchId, IngestRequest, IngestResponse, encode_batch};
 
-/// Rejected rows that wait for a flush. Writes are refused beyond it, so that unread errors cannot fill the memory.
+/// Rejected rows that wait for a flush. Writes are rejected beyond it, so that unread errors cannot fill the memory.
 const REJECTED_MAX: usize = 100_000;
 
 /// Inserts rows into one table in the background, each exactly once. Rows are durable when [`Self::flush`] or

@@ -1,11 +1,11 @@
 //! Entry points for fuzzing (`fuzz/`) and for the replay of its corpus. They read arbitrary bytes as the data that
-//! members store and send. The only possible results are values, refusals and errors.
+//! members store and send. The only possible results are values, rejections and errors.
 
 use crate::catalog::{Catalog, Proposal};
 use crate::log::{CatalogImage, ImageDecoder, decode_entry, encode_entry};
 
-/// Byte 0 selects how the rest is read: as a log entry, as an image, as a catalog in an image, or as proposals.
-/// Each proposal follows its length (2 bytes, little endian), and all are applied in order.
+/// Byte 0 selects how the rest is read: as a log entry, as a Raft snapshot, as a catalog in a snapshot, or as
+/// proposals. Each proposal follows its length (2 bytes, little endian), and all are applied in order.
 pub fn meta_arbitrary(bytes: &[u8]) {
     let Some((kind, rest)) = bytes.split_first() else { return };
     match kind {
@@ -19,7 +19,7 @@ pub fn meta_arbitrary(bytes: &[u8]) {
             if let Ok(Some(image)) = CatalogImage::decode_v1(rest).map(Some).or_else(|_| decoder.add(rest)) {
                 let again = image.pieces().try_fold(None, |_, piece| decoder.add(&piece));
                 let again = again.ok().flatten().expect("what was written is read");
-                assert!(again.pieces().eq(image.pieces()), "an image is read as it was written");
+                assert!(again.pieces().eq(image.pieces()), "a Raft snapshot is read as it was written");
             }
         }
         2 => {
@@ -32,7 +32,7 @@ pub fn meta_arbitrary(bytes: &[u8]) {
 }
 
 fn check_catalog(catalog: &Catalog) {
-    assert_eq!(catalog.validate(), Ok(()), "a catalog keeps its promises");
+    assert_eq!(catalog.validate(), Ok(()), "a catalog keeps its invariants");
     let again = Catalog::decode(&catalog.encode()).expect("what was written is read");
     assert!(again.encode() == catalog.encode(), "a catalog is read as it was written");
 }

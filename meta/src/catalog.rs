@@ -1,5 +1,5 @@
 //! The catalog: the objects of the cluster and the places of their data. Every member applies the same commands in the
-//! same order, and so has the same catalog. Applying is therefore synchronous, total and pure. A refused command is an
+//! same order, and so has the same catalog. Applying is therefore synchronous, total and pure. A rejected command is an
 //! ordinary answer.
 
 mod hypertables;
@@ -94,10 +94,10 @@ pub struct Catalog {
     cells: OrdMap<Cell, ChunkId>,
     /// Dropped chunks. Other nodes may still ask for their decisions (R14).
     dropping: OrdMap<ChunkId, Arc<Chunk>>,
-    /// The copies of all chunks, dropped ones included, by node.
+    /// The replicas of all chunks, dropped ones included, by node.
     copies: OrdSet<(NodeId, ChunkId)>,
     nodes: BTreeMap<NodeId, Arc<Node>>,
-    /// Mark of each node's last start, if the start had one.
+    /// Nonce of each node's last start, if the start had one.
     marks: BTreeMap<NodeId, StartMark>,
     settings: BTreeMap<String, String>,
     /// Sequences, views and schemas, by oid.
@@ -145,7 +145,7 @@ impl Default for Counters {
 }
 
 impl Catalog {
-    /// Applies the command of the log entry at `index`. A refused command changes nothing.
+    /// Applies the command of the log entry at `index`. A rejected command changes nothing.
     ///
     /// # Panics
     /// When `index` is not above the last change: entries are applied in order, each once.
@@ -156,7 +156,7 @@ impl Catalog {
         let changed_before = std::mem::take(&mut self.changed);
         let (definitions, lacked_rows) = (self.definitions(), self.lacks_replayed_rows());
         let outcome = match command {
-            // Marks break no promise to a workspace.
+            // Time index entries cannot conflict with pending DDL.
             command @ Command::NoteMarks { .. } => self.apply_one(version, command),
             command if self.concerns_workspaces(&command) => self.apply_guarded(version, command),
             Command::Batch(commands) => self.apply_batch(version, commands),
@@ -359,7 +359,7 @@ impl Catalog {
         self.chunks.values()
     }
 
-    /// The chunks of which a node has a copy, dropped ones included.
+    /// The chunks of which a node has a replica, dropped ones included.
     pub fn chunks_on(&self, node: NodeId) -> impl Iterator<Item = &Arc<Chunk>> {
         self.copies.range((node, ChunkId(0))..=(node, ChunkId(u64::MAX))).filter_map(|(_, id)| self.any_chunk(*id))
     }

@@ -8,9 +8,9 @@ use meridian_proto::Refusal;
 
 use crate::log::LogError;
 
-/// Advice for a folder that has lost files.
-const REMEDY: &str = "; if other access nodes run, take this one out with `meridian node remove`, empty its folder and \
-                      start it again with --join; an older copy of the folder does not help, since data nodes refuse its \
+/// Advice for a directory that has lost files.
+const REMEDY: &str = "; if other access nodes run, drop this one with `meridian node remove`, empty its directory and \
+                      start it again with --join; an older copy of it does not help, since data nodes reject its \
                       catalog";
 
 #[derive(Debug, thiserror::Error)]
@@ -24,17 +24,17 @@ pub enum MetaError {
     /// A file that must exist is missing.
     #[error("the file \"{name}\" in {} was lost{REMEDY}", folder.display())]
     Lost { name: &'static str, folder: PathBuf },
-    /// The folder belongs to another cluster or node.
+    /// The directory belongs to another cluster or node.
     #[error("{0}")]
     Identity(String),
-    /// The cluster refuses this node.
-    #[error("the cluster refused this node: {0}")]
+    /// The cluster rejects this node.
+    #[error("the cluster rejected this node: {0}")]
     Refused(Refusal),
     /// The node was removed from the cluster, or another process has replaced this one.
     #[error("{0}")]
     Expelled(String),
     /// The error with which a running member ended.
-    #[error("this access node cannot go on: {0}")]
+    #[error("this access node cannot continue: {0}")]
     Failed(String),
     /// Raft has stopped, mostly because its files cannot be written.
     #[error("the meta group stopped on this node: {0}")]

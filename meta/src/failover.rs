@@ -64,7 +64,7 @@ pub fn promote(set: &ReplicaSet, live: &BTreeMap<NodeId, LogPosition>) -> Option
     (!is_led || primary != set.primary).then_some(next)
 }
 
-/// Takes dead backups out of the in-sync set, as their primary would after its own timeout (R26).
+/// Takes dead replicas out of the in-sync set, as their primary would after its own timeout (R26).
 #[must_use]
 pub fn shrink(set: &ReplicaSet, is_dead: impl Fn(NodeId) -> bool) -> Option<ReplicaSet> {
     let in_sync: Vec<NodeId> = set.in_sync.iter().copied().filter(|node| !is_dead(*node)).collect();
@@ -74,7 +74,7 @@ pub fn shrink(set: &ReplicaSet, is_dead: impl Fn(NodeId) -> bool) -> Option<Repl
     grant(set, set.primary, &Proposal { epoch: set.epoch, in_sync, is_aligned: false })
 }
 
-/// Begins a move or a repair. New replicas start as followers; the primary proposes all further steps.
+/// Begins a move or a repair. New replicas start as lagging; the primary proposes all further steps.
 #[must_use]
 pub fn intend(set: &ReplicaSet, wanted: Vec<NodeId>) -> Option<ReplicaSet> {
     if wanted == set.wanted || wanted.len() < set.in_sync_min {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_is_never_promoted() {
+    fn a_lagging_replica_is_never_promoted() {
         let set = intend(&pair(), vec![P, B, N]).unwrap();
         assert_eq!(primary(&set, &[(P, 1), (B, 2)]), None);
         assert_eq!(primary(&set, &[(N, 9)]), None);

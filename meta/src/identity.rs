@@ -1,4 +1,4 @@
-//! The owner of a folder, in `meta/identity`. The file is written once; later only the starts in it change.
+//! The owner of a directory, in `meta/identity`. The file is written once; later only the starts in it change.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::error::MetaError;
 use crate::log::{LogError, read_whole, write_whole};
 
 const IDENTITY_KIND: u8 = 1;
-/// Format version of the whole folder. A newer one is refused with its number.
+/// Format version of the whole directory. A newer one is rejected with its number.
 const FORMAT_VERSION: u32 = 1;
 /// Most starts that are kept while the cluster cannot be told of them. The first and the latest ones are kept: the
 /// cluster knows the first, or has heard of one whose answer was lost.
@@ -23,22 +23,22 @@ pub struct Identity {
     pub node: NodeId,
     /// Number of the node's starts so far, including the current one.
     pub incarnation: Incarnation,
-    /// Marks of the latest starts. The first is the last one that the cluster is known to have heard of; the last is
+    /// Nonces of the latest starts. The first is the last one that the cluster is known to have heard of; the last is
     /// the current one.
     pub starts: Vec<PastStart>,
-    /// How much of the member's log must exist in the folder.
+    /// How much of the member's log must exist in the directory.
     pub stage: Stage,
 }
 
-/// Progress of a new member. A folder with less than its stage requires has lost its log, and perhaps a vote with it.
+/// Progress of a new member. A directory with less than its stage requires has lost its log, and perhaps a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The member is creating the cluster. It starts the group alone, and writes the default number of copies of each
+    /// The member is creating the cluster. It starts the group alone, and writes the default number of replicas of each
     /// chunk into the catalog.
     Founding { replication_factor: u16 },
     /// The cluster has accepted the node, but the leader may not have sent any entries yet.
     Joining,
-    /// The folder has a log.
+    /// The directory has a log.
     Settled,
 }
 
@@ -81,7 +81,7 @@ impl IdentityFile {
         Self { path: folder.join("identity") }
     }
 
-    /// Reads the identity; `None` for a folder that does not belong to any node yet.
+    /// Reads the identity; `None` for a directory that does not belong to any node yet.
     ///
     /// # Errors
     /// When the file is damaged or of a newer format.
@@ -143,7 +143,7 @@ impl IdentityFile {
 }
 
 impl Identity {
-    /// The identity of a folder before its first start.
+    /// The identity of a directory before its first start.
     #[must_use]
     pub fn new(cluster: ClusterId, node: NodeId, stage: Stage) -> Self {
         Self { cluster, node, incarnation: Incarnation(0), starts: Vec::new(), stage }
@@ -158,7 +158,7 @@ impl Identity {
         Start { node: self.node, incarnation: self.incarnation, mark, before }
     }
 
-    /// The next start, if it gets this mark.
+    /// The next start, if it gets this nonce.
     #[must_use]
     pub fn next_start(&self, mark: StartMark) -> Start {
         let mut next = self.clone();
@@ -181,7 +181,7 @@ impl Identity {
     }
 }
 
-/// A random mark for a new start.
+/// A nonce for a new start.
 ///
 /// # Errors
 /// When the machine's source of random numbers cannot be read.
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_by_name() {
+    fn a_newer_format_is_rejected_with_its_version() {
         let folder = tempfile::tempdir().unwrap();
         let message = IdentityMessage { version: 9, cluster: ClusterId(1).to_string(), node: 1, ..Default::default() };
         write_whole(&folder.path().join("identity"), IDENTITY_KIND, &message.encode_to_vec()).unwrap();

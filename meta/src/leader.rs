@@ -1,6 +1,6 @@
 //! The leader's background work. It judges by heartbeats which nodes are alive, and brings access nodes into the group
 //! and out of it. When another member should lead instead, it stops sending, so that the others elect one
-//! ([`step_down`]). It also repairs and balances the copies of chunks ([`steering`]), and starts due jobs ([`jobs`]).
+//! ([`step_down`]). It also repairs and balances the replicas of chunks ([`steering`]), and starts due jobs ([`jobs`]).
 
 mod jobs;
 mod step_down;
@@ -25,7 +25,7 @@ use crate::raft::{Failure, Group, Leadership, Membership};
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
 /// Default silence after which a node counts as dead.
 pub const DEAD_AFTER: Duration = Duration::from_secs(2);
-/// Default time for which a dead data node keeps its copies. A restart of its process takes less.
+/// Default time for which a dead data node keeps its replicas. A restart of its process takes less.
 pub const REPAIR_AFTER: Duration = Duration::from_secs(60);
 /// Interval of the leader's checks. It is shorter if nodes count as dead sooner.
 const TICK: Duration = Duration::from_millis(250);
@@ -78,7 +78,7 @@ impl Observed {
         self.heartbeats().get(&node).filter(|heartbeat| heartbeat.was_heard).copied()
     }
 
-    /// The last heartbeat of each node, for what it says about chunks.
+    /// The last heartbeat of each node, with its report on chunks.
     pub fn reports(&self) -> MutexGuard<'_, BTreeMap<NodeId, wire::NodeReport>> {
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -281,7 +281,7 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
 async fn record(group: &Group, changes: Vec<(NodeId, NodeState)>, doubtful: Vec<NodeId>) {
     let mut nodes = Vec::new();
     for (node, state) in changes {
-        info!(%node, state = state.name(), "node changes state");
+        info!(%node, state = state.name(), "node liveness changed");
         match state {
             NodeState::Dead => nodes.push(node),
             _ => attempt(group, Command::SetNodeState { node, state }).await,
@@ -316,7 +316,7 @@ fn others_caught_up(membership: &Membership, own: NodeId, last_index: u64) -> im
 }
 
 async fn take(group: &Group, step: Step) {
-    info!(?step, "membership of the meta group");
+    info!(?step, "changing the membership of the meta group");
     let taken = async {
         match &step {
             Step::AddLearner(node, address) => group.add_learner(*node, address).await,
@@ -331,7 +331,7 @@ async fn take(group: &Group, step: Step) {
     let late = Failure::Unavailable("no quorum in time".to_owned());
     if let Err(failure) = tokio::time::timeout(STEP_TIMEOUT, taken).await.unwrap_or(Err(late)) {
         // The next tick tries again, from the membership at that time.
-        warn!(?step, ?failure, "membership step not taken");
+        warn!(?step, ?failure, "could not change the membership of the meta group");
     }
 }
 
@@ -340,7 +340,7 @@ async fn attempt(group: &Group, command: Command) {
     match tokio::time::timeout(STEP_TIMEOUT, group.propose(&proposal)).await {
         Ok(Ok((answer, _))) => {
             if let Err(refusal) = answer.outcome {
-                warn!(command = ?proposal.command, %refusal, "the leader's own command is refused");
+                warn!(command = ?proposal.command, %refusal, "the leader's own command was rejected");
             }
         }
         Ok(Err(failure)) => warn!(command = ?proposal.command, ?failure, "the leader's own command failed"),
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_goes_out_of_the_votes_then_of_the_group_then_of_the_catalog() {
+    fn a_leaving_node_is_demoted_then_removed() {
         let access = [node(1, NodeState::Live), node(2, NodeState::Draining)];
         let step = |membership: &Membership| next_step(&access, membership, 10, 3);
         assert_eq!(step(&members(&[1, 2], &[], 10)), Some(Step::SetVoters([1].into())));
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_makes_dead_and_a_heartbeat_of_the_same_process_alive_again() {
+    fn liveness_follows_heartbeats_of_the_current_process() {
         let start = Instant::now();
         let mut heartbeats = BTreeMap::new();
         let mut nodes = live(&[5]);
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn how_long_a_node_may_be_silent_is_said_from_outside() {
+    fn the_heartbeat_timeout_is_configurable() {
         let start = Instant::now();
         for dead_after in [Duration::from_millis(200), Duration::from_secs(60)] {
             let mut heartbeats = BTreeMap::new();

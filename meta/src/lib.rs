@@ -3,7 +3,7 @@
 //! A command becomes an entry of the log ([`log`], on disk). The members agree on the entry ([`raft`], the only module
 //! that knows openraft). Then it changes the [`catalog`] in the same way on every member. The leader also gives out
 //! timestamps ([`oracle`]), judges which nodes are alive, and adds members to the group ([`leader`]). [`service`]
-//! offers all this over gRPC; [`member`] starts and stops it over one folder.
+//! offers all this over gRPC; [`member`] starts and stops it over one directory.
 //!
 //! Modules in order; each uses only those above it.
 

@@ -1,6 +1,6 @@
-//! The files of a member under `meta/`: the log of entries, its vote, and the newest image of the catalog. All records
-//! are framed and checksummed, so that damage is never taken for absence. A torn end of the log is cut off. Any other
-//! damage is an error that names the file and the position.
+//! The files of a member under `meta/`: the log of entries, its vote, and the newest snapshot of the catalog. All
+//! records are framed and checksummed, so that damage is never taken for absence. A torn end of the log is cut off. Any
+//! other damage is an error that names the file and the position.
 //!
 //! ```text
 //! meta/vote                          one record, replaced by rename
@@ -76,7 +76,7 @@ pub struct Vote {
     pub committed: bool,
 }
 
-/// Why a folder's files cannot be used.
+/// Why a directory's files cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     #[error("could not {what} {}: {source}", path.display())]

@@ -1,4 +1,4 @@
-//! A member: an access node's part in the meta group, over one folder.
+//! A member: an access node's part in the meta group, over one directory.
 
 mod recovered;
 mod found;
@@ -36,14 +36,14 @@ use crate::service::{InitRequest, MetaService, Phase, Running};
 
 /// Default number of voters in the group. Further access nodes are learners.
 pub const VOTERS_MAX: usize = 3;
-/// Number of entries after which a new image is made.
+/// Number of entries after which a new Raft snapshot is made.
 pub const IMAGE_EVERY_ENTRIES: u64 = 10_000;
-/// Longest wait for the lock of a folder whose last process is just ending.
+/// Longest wait for the lock of a directory whose last process is just ending.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest wait for the catalog to note a stop. Without a quorum the node counts as dead a little later.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How an empty folder becomes a member.
+/// How an empty directory becomes a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
     /// Waits for `cluster init`, or for a peer's cluster to accept it.
@@ -54,7 +54,7 @@ pub enum Bootstrap {
 
 #[derive(Clone)]
 pub struct MemberOptions {
-    /// The node's data folder; this member's files are in `meta/` below it.
+    /// The node's data directory; this member's files are in `meta/` below it.
     pub directory: PathBuf,
     /// Address at which other nodes reach this one, `host:port`.
     pub address: String,
@@ -72,7 +72,7 @@ pub struct MemberOptions {
     pub heartbeat: Duration,
     /// Silence after which this member, as leader, counts a node as dead.
     pub dead_after: Duration,
-    /// Time for which a dead data node keeps its copies before they are made on other nodes.
+    /// Time for which a dead data node keeps its replicas before they are repaired on other nodes.
     pub repair_after: Duration,
     pub image_every_entries: u64,
 }
@@ -114,21 +114,21 @@ struct Shared {
     options: MemberOptions,
     folder: PathBuf,
     identity_file: IdentityFile,
-    /// Some data nodes that the folder knew at the start.
+    /// Some data nodes that the directory knew at the start.
     witnesses: Witnesses,
     phase: watch::Sender<Phase>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// The Raft group, present once it is started. Shutdown must stop it in every phase.
     group: Mutex<Option<Group>>,
-    /// Keeps the folder locked as long as the process uses it.
+    /// Keeps the directory locked as long as the process uses it.
     _lock: File,
 }
 
 impl Member {
-    /// Opens the folder. Starts as the member to which the folder belongs, or waits to become one.
+    /// Opens the directory. Starts as the member to which the directory belongs, or waits to become one.
     ///
     /// # Errors
-    /// When the folder is in use, damaged, or of a newer format.
+    /// When the directory is in use, damaged, or of a newer format.
     pub fn start(options: MemberOptions) -> BoxFuture<'static, Result<Self, MetaError>> {
         // An `async fn` would be compiled in the crate that awaits it, and with it all of Raft.
         Box::pin(Self::open(options))
@@ -141,7 +141,7 @@ impl Member {
         let identity_file = IdentityFile::new(&folder);
         let identity = identity_file.read()?;
         recovered::clear_unfinished(&folder, identity.is_some())?;
-        // The peers are asked before anything is written: a folder of another cluster or node must stay unchanged.
+        // The peers are asked before anything is written: a directory of another cluster or node must stay unchanged.
         if let Some(identity) = &identity {
             returning::ask_peers(identity, &options).await?;
         }
@@ -262,7 +262,7 @@ impl Member {
         noted.inspect_err(|error| tracing::info!(%error, "the meta group has not noted this stop")).ok().map(|_| group)
     }
 
-    /// Stops the member and closes its folder. If it leads, its followers elect another leader.
+    /// Stops the member and closes its directory. If it leads, its followers elect another leader.
     pub async fn shutdown(self) {
         self.life.abort();
         // The task was aborted, so this is always an error.
@@ -346,7 +346,7 @@ impl Shared {
         Ok((identity, group))
     }
 
-    /// Announces the start and waits for the log. From then on the folder must have a log.
+    /// Announces the start and waits for the log. From then on the directory must have a log.
     async fn settle(&self, group: &Group, mut identity: Identity) -> Result<(), MetaError> {
         self.announce(group, &identity).await?;
         // The leader sends the log to a new member, which cannot answer anything before.
@@ -354,9 +354,9 @@ impl Shared {
         let was_settled = std::mem::replace(&mut identity.stage, Stage::Settled) == Stage::Settled;
         identity.note_heard();
         match self.identity_file.save(&identity) {
-            // If this write fails, the folder only keeps more starts than it needs.
+            // If this write fails, the directory only keeps more starts than it needs.
             Err(error) if was_settled => {
-                tracing::warn!(%error, "this start is not noted as heard of");
+                tracing::warn!(%error, "could not record that the cluster knows this start");
                 Ok(())
             }
             saved => saved,
@@ -364,7 +364,7 @@ impl Shared {
     }
 
     fn fail(&self, error: &MetaError) {
-        tracing::error!(%error, "this access node cannot go on");
+        tracing::error!(%error, "this access node cannot continue");
         self.phase.send_replace(Phase::Failed(error.to_string()));
     }
 
@@ -377,7 +377,7 @@ fn io_error(what: &'static str, path: &Path, source: std::io::Error) -> MetaErro
     MetaError::Io { what, path: path.to_owned(), source }
 }
 
-/// Locks the folder. Waits a moment for a previous process that is just ending.
+/// Locks the directory. Waits a moment for a previous process that is just ending.
 async fn lock(folder: &Path) -> Result<File, MetaError> {
     let path = folder.join("lock");
     let file = File::create(&path).map_err(|source| io_error("create", &path, source))?;

@@ -3,7 +3,7 @@
 //! R1 in steps. A window of timestamps is an entry of the log, so no two leaders ever have the same one. The leader
 //! first takes a timestamp from its window. Then it reads the commit index, and a quorum confirms its leadership *for
 //! the term that owns the window*. It waits until that index is applied, and answers with the timestamp and the catalog
-//! version. Each round also makes a mark ([`marks`]).
+//! version. Each round also makes a time index entry ([`marks`]).
 
 pub(crate) mod marks;
 
@@ -95,15 +95,15 @@ type Waiter = oneshot::Sender<Result<Stamp, Failure>>;
 pub struct Timestamps {
     waiting: mpsc::Sender<Waiter>,
     unlogged: Arc<Mutex<Unlogged>>,
-    /// Notified of each new mark.
+    /// Notified of each new time index entry.
     marked: Arc<Notify>,
     oracle: Arc<Mutex<Oracle>>,
-    /// Locked during a round, so that marks arrive in the order of their timestamps.
+    /// Locked during a round, so that time index entries arrive in the order of their timestamps.
     round: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Timestamps {
-    /// Starts the task that serves the calls and logs their marks. It runs until it is aborted.
+    /// Starts the task that serves the calls and logs their time index entries. It runs until it is aborted.
     #[must_use]
     pub fn start(group: Group) -> (Self, JoinHandle<()>) {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
@@ -142,7 +142,7 @@ impl Timestamps {
         (group.sole_leadership() == Some(leadership)).then(|| self.finish_round(group, leadership, timestamp, 1))
     }
 
-    /// Notes the mark of a confirmed round, whose `count` callers get the timestamps from `timestamp` on.
+    /// Notes the time index entry of a confirmed round, whose `count` callers get the timestamps from `timestamp` on.
     fn finish_round(&self, group: &Group, leadership: Leadership, timestamp: Ts, count: u64) -> Stamp {
         let version = group.read(|state| state.catalog.version());
         let mark = TimeMark { time: marks::now(), snapshot: Ts(timestamp.0 + count), version };
@@ -200,8 +200,8 @@ impl Runner {
             let Some(leadership) = self.group.leadership() else {
                 return Err(Failure::NotLeader(self.group.leader_address()));
             };
-            // R1: first the timestamp, then the commit index and the confirmation.
-            // R33: one more is the mark's. No commit of a later round is at or below it.
+            // R1: first the timestamp, then the commit index and the confirmation. R33: one more goes to the time
+            // index. No commit of a later round is at or below it.
             let timestamp = self.allocate(leadership, count + 1).await?;
             match self.group.confirm().await {
                 Ok(confirmed) if confirmed.leadership == leadership => {
@@ -247,7 +247,7 @@ impl Runner {
         let runner = self.clone();
         tokio::spawn(async move {
             if let Err(failure) = runner.extend().await {
-                warn!(?leadership, ?failure, "no further window of timestamps");
+                warn!(?leadership, ?failure, "could not reserve the next window of timestamps");
             }
             runner.extending.store(false, Ordering::Release);
         });
@@ -259,7 +259,7 @@ impl Runner {
         let proposed = tokio::time::timeout(EXTEND_TIMEOUT, self.group.propose(&proposal)).await;
         let late = |_| Failure::Unavailable("no quorum takes the next window of timestamps".to_owned());
         let (answer, leadership) = proposed.map_err(late)??;
-        // The command was refused because another window was applied in the meantime. The caller tries again.
+        // The command was rejected because another window was applied in the meantime. The caller tries again.
         if answer.outcome.is_ok() {
             self.own.oracle.lock().unwrap_or_else(PoisonError::into_inner).extend(
                 leadership,
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_serves_only_the_reign_that_has_it() {
+    fn a_window_serves_only_its_own_term() {
         let mut oracle = Oracle::default();
         oracle.extend(leadership(1, 1), Ts(0), Ts(10));
         assert_eq!(oracle.allocate(leadership(3, 1), 1), None);
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn more_is_wanted_when_half_is_used() {
+    fn the_next_window_is_reserved_at_half() {
         let mut oracle = Oracle::default();
         assert!(oracle.wants_more(leadership(1, 1)));
         oracle.extend(leadership(1, 1), Ts(0), Ts(WINDOW));

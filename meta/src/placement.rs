@@ -2,8 +2,8 @@
 //! places. It is idempotent: its own result is not changed again.
 //!
 //! A slot's number fixes its shard on each node, so only the choice of nodes can even out the shards. The aims are, in
-//! order: copies in different zones, equal copies on all shards, then on all nodes, many partners for each node, and
-//! equal primaries. Each step gains in one aim and loses in no earlier one, so the steps come to an end.
+//! order: replicas in different zones, equal replicas on all shards, then on all nodes, many partners for each node,
+//! and equal primaries. Each step gains in one aim and loses in no earlier one, so the steps come to an end.
 //!
 //! Replays of the catalog's log call [`place`]. Other results therefore need a new value of the catalog's setting
 //! `meridian.placement`, and this rule must then stay, as [`by_node`] does.
@@ -33,7 +33,7 @@ pub struct Candidate {
     pub load: u64,
     /// The part of `load` on each shard, beginning with the shard of slot 0.
     pub shard_loads: Vec<u64>,
-    /// Number of the node's zone, if it has one. The copies of a slot lie in as many zones as possible.
+    /// Number of the node's zone, if it has one. The replicas of a slot lie in as many zones as possible.
     pub zone: Option<usize>,
     /// A closed node keeps its slots, and gets others only if no open node can take them.
     pub is_open: bool,
@@ -49,7 +49,7 @@ pub struct Problem {
     pub may_move: bool,
 }
 
-/// Places every slot. Missing copies go to the emptiest shards. Existing ones move only if the problem allows it.
+/// Places every slot. Missing replicas go to the emptiest shards. Existing ones move only if the problem allows it.
 #[must_use]
 pub fn place(problem: &Problem, previous: &Placement) -> Placement {
     let mut draft = Draft::new(problem, previous);

@@ -60,9 +60,9 @@ pub(crate) struct Applied {
 
 /// Entries sent to a member in one message.
 const ENTRIES_PER_MESSAGE: u64 = 256;
-/// Entries that are kept although an image includes them, for members that are a little behind.
+/// Entries that are kept although a Raft snapshot includes them, for members that are a little behind.
 const ENTRIES_KEPT: u64 = 1000;
-/// Longest wait for the answer to a piece of an image. The last piece is answered when the image is saved.
+/// Longest wait for the answer to a part of a snapshot. The last part is answered when the snapshot is saved.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longest wait for Raft to publish the state that it found on disk.
@@ -95,7 +95,7 @@ pub struct GroupOptions {
     pub address: String,
     pub channels: Channels,
     pub intervals: Intervals,
-    /// Entries after which a new image is made and the log before it is purged.
+    /// Entries after which a new Raft snapshot is made and the log before it is purged.
     pub image_every_entries: u64,
 }
 
@@ -151,7 +151,7 @@ struct Inner {
     intervals: Intervals,
     /// When this member last heard a leader.
     heard_leader: Mutex<Option<Instant>>,
-    /// Whether this member leads but rests, so that another one is elected.
+    /// Whether this member leads but pauses, so that another one is elected.
     is_resting: Arc<AtomicBool>,
     /// Whether this member believes that it leads, while another one may have been elected.
     is_doubted: AtomicBool,
@@ -163,7 +163,7 @@ struct Inner {
 }
 
 impl Group {
-    /// Starts this member on the contents of its folder.
+    /// Starts this member on the contents of its directory.
     pub async fn start(options: GroupOptions, opened: Opened) -> Result<Self, MetaError> {
         let config = Arc::new(config(&options)?);
         let book = AddressBook::default();
@@ -295,7 +295,7 @@ impl Group {
             // This also covers an entry that the next leader's log has overwritten here. Another member may still have
             // it, and bring it back as a later leader.
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                Err(Failure::Unavailable("the leader lost its office".to_owned()))
+                Err(Failure::Unavailable("the leader lost its leadership".to_owned()))
             }
             Err(error) => Err(Failure::Unavailable(error.to_string())),
         }
@@ -310,7 +310,7 @@ impl Group {
         match self.0.raft.get_read_log_id().await {
             // A leader reads at least at its own first entry, so this entry's term is its own.
             Ok((Some(read), _)) => Ok(Confirmed { leadership: reign_of(&read), index: read.index }),
-            Ok((None, _)) => Err(Failure::Unavailable("the leader has just taken office".to_owned())),
+            Ok((None, _)) => Err(Failure::Unavailable("the leader has just been elected".to_owned())),
             Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(self.not_leader()),
             Err(error) => Err(Failure::Unavailable(error.to_string())),
         }
@@ -327,13 +327,13 @@ impl Group {
         Failure::NotLeader(if self.is_resting() { String::new() } else { self.leader_address() })
     }
 
-    /// Whether this leader rests, so that another member is elected.
+    /// Whether this leader pauses, so that another member is elected.
     #[must_use]
     pub fn is_resting(&self) -> bool {
         self.0.is_resting.load(Ordering::Acquire)
     }
 
-    /// Lets a leader rest or resume. A resting leader sends nothing to the others, and answers nothing that needs them.
+    /// Lets a leader pause or resume. A paused leader sends nothing to the others, and answers nothing that needs them.
     /// So they elect another leader.
     pub fn set_resting(&self, is_resting: bool) {
         self.0.is_resting.store(is_resting, Ordering::Release);

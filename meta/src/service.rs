@@ -46,8 +46,8 @@ use crate::raft::{Failure, Group};
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest wait for an access node to leave the group. The caller then asks again.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for a data node to become live before new chunks are refused. It is shorter than a client's timeout for
-/// an answer.
+/// Longest wait for a data node to become live before new chunks are rejected. It is shorter than a client's timeout
+/// for an answer.
 const DATA_NODE_WAIT: Duration = Duration::from_secs(5);
 /// Answers to heartbeats that are queued for a node.
 const ORDERS_WAITING_MAX: usize = 4;
@@ -229,7 +229,7 @@ impl Meta for MetaService {
     }
 }
 
-/// The holder of the caller's certificate; `None` within the process, and in a cluster without certificates.
+/// The subject of the caller's certificate; `None` within the process, and in a cluster without certificates.
 fn caller_of<T>(request: &Request<T>) -> Option<Arc<Subject>> {
     request.extensions().get().cloned()
 }
@@ -249,7 +249,7 @@ fn decode_proposal(request: wire::ProposeRequest) -> Result<Proposal, Refusal> {
         return Err(Refusal::Protocol("only the leader extends the oracle".to_owned()));
     }
     if matches!(command, Command::NoteMarks { .. }) {
-        return Err(Refusal::Protocol("only the leader logs marks".to_owned()));
+        return Err(Refusal::Protocol("only the leader logs time index entries".to_owned()));
     }
     let database = DatabaseId::of_wire(request.database);
     Ok(Proposal { producer: ProducerId(request.producer), sequence: Sequence(request.sequence), database, command })
@@ -259,7 +259,7 @@ impl Running {
     async fn propose(&self, proposal: &Proposal) -> Result<wire::ProposeResponse, Refusal> {
         use wire::propose_response::Outcome;
         self.check_space(&proposal.command)?;
-        // R43: a member of the release before would stop at this entry, even if the catalog refused it.
+        // R43: a member of the release before would stop at this entry, even if the catalog rejected it.
         if proposal.command.version() > self.group.read(|state| state.catalog.cluster_version()) {
             if let Some(leader) = self.catch_up().await? {
                 return Ok(propose_elsewhere(leader));
@@ -311,7 +311,7 @@ impl Running {
         let one_lives = progress.wait_for(|_| {
             self.group.leadership().is_none() || self.group.read(|state| state.catalog.nodes().any(lives))
         });
-        // After a timeout the catalog refuses the command with a reason.
+        // After a timeout the catalog rejects the command with a reason.
         let _ = tokio::time::timeout(DATA_NODE_WAIT, one_lives).await;
     }
 
@@ -354,7 +354,7 @@ impl Running {
         if !request.cluster_id.is_empty() && request.cluster_id != cluster {
             let message = format!(
                 "the node is of cluster {}, this is cluster {cluster}; \
-                 join its own cluster, or, if its rows are not needed, start with an empty data folder",
+                 join its own cluster, or, if its rows are not needed, start with an empty data directory",
                 request.cluster_id
             );
             return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
@@ -366,7 +366,7 @@ impl Running {
         let node = if request.node_id == 0 {
             match self.admit(join).await? {
                 Ok(Reply::Node(node)) => node,
-                Ok(reply) => return Err(Refusal::Protocol(format!("a join came to {reply:?}"))),
+                Ok(reply) => return Err(Refusal::Protocol(format!("unexpected reply to a join: {reply:?}"))),
                 Err(leader) => return Ok(elsewhere(leader)),
             }
         } else {
@@ -395,7 +395,7 @@ impl Running {
         }
     }
 
-    /// Answers a reader of the past (R33). This takes no timestamp, and so makes no mark.
+    /// Answers a reader of the past (R33). This takes no timestamp, and so makes no time index entry.
     async fn past(&self, question: Question) -> Result<wire::PastResponse, Refusal> {
         let mut response = wire::PastResponse::default();
         let elsewhere = match (self.catch_up().await?, question) {
@@ -417,7 +417,7 @@ impl Running {
         Ok(wire::PastResponse { not_leader: elsewhere.map(|leader| wire::NotLeader { leader }), ..response })
     }
 
-    /// The history of the confirmed catalog (R15).
+    /// The timeline of the confirmed catalog (R15).
     async fn lineage(&self, asked: CatalogVersion) -> Result<wire::LineageResponse, Refusal> {
         let not_leader = self.catch_up().await?.map(|leader| wire::NotLeader { leader });
         let start = self.group.own_start();
@@ -433,7 +433,7 @@ impl Running {
     }
 
     /// Checks a node that was a member before. It must come back as the same node. This is asked before the node counts
-    /// its start, so that a folder of another node stays unchanged.
+    /// its start, so that a directory of another node stays unchanged.
     fn check_returning(&self, id: NodeId, join: &JoinNode, incarnation: Incarnation) -> Result<NodeId, Refusal> {
         if !self.group.read(|state| state.catalog.gave_node_id(id)) {
             let older = OlderCatalog(format!("it has never had node {id}"));
@@ -445,9 +445,9 @@ impl Running {
         let message = if known.role != join.role {
             format!("node {id} has the role {}, not {}", known.role.name(), join.role.name())
         } else if !join.name.is_empty() && known.name != join.name {
-            format!("the folder belongs to node \"{}\", this process was started as \"{}\"", known.name, join.name)
+            format!("the directory belongs to node \"{}\", this process was started as \"{}\"", known.name, join.name)
         } else if incarnation < known.incarnation {
-            format!("node {id} was started {} times, its folder knows of {incarnation}: an old copy", known.incarnation)
+            format!("node {id} was started {} times, its directory knows {incarnation}: an old copy", known.incarnation)
         } else {
             return Ok(id);
         };
@@ -497,7 +497,7 @@ impl Running {
             }
             None
         };
-        let late = |_| Refusal::Unavailable(format!("node {node} is still on its way out"));
+        let late = |_| Refusal::Unavailable(format!("node {node} is still being removed"));
         tokio::time::timeout(LEAVE_TIMEOUT, gone).await.map_err(late)
     }
 
@@ -547,7 +547,7 @@ impl Running {
         }
     }
 
-    /// Checks that the report comes from the node's current process. The report also names the last start of this
+    /// Checks that the heartbeat comes from the node's current process. The heartbeat also names the last start of this
     /// member that its sender heard of. If that is not ours, this process is the stale one and ends.
     fn judge(&self, report: &wire::NodeReport) -> Result<(), Refusal> {
         let cluster = self.group.cluster().to_string();
@@ -555,8 +555,8 @@ impl Running {
             return Ok(());
         }
         if report.cluster_id != cluster {
-            // The report is no reason to object to the node: its leader's address now belongs to another cluster.
-            return Err(Refusal::Protocol("the report is from another cluster".to_owned()));
+            // The heartbeat is no reason to object to the node: its leader's address now belongs to another cluster.
+            return Err(Refusal::Protocol("the heartbeat is from another cluster".to_owned()));
         }
         let start = Start {
             mark: StartMark(report.mark),
@@ -593,7 +593,7 @@ impl Running {
         }
         let own_stage = if self.is_announced { wire::StartStage::Announced } else { wire::StartStage::Running };
         let tell = |start: &Start, at: &str| {
-            format!("node {} runs as start {} on another copy of this data folder{at}", start.node, start.incarnation)
+            format!("node {} runs as start {} on another copy of this directory{at}", start.node, start.incarnation)
         };
         if (stage, other.incarnation, other.mark) > (own_stage, own.incarnation, own.mark) {
             self.group.expel(tell(other, ""));
@@ -681,7 +681,7 @@ fn takes_space(command: &Command) -> bool {
             commands.iter().any(takes_space)
         }
         Command::Workspace { step, .. } => matches!(step, WorkspaceStep::Claim(_)),
-        // DROP TABLE locks its table in a workspace.
+        // DROP TABLE locks its table through pending DDL.
         Command::OpenWorkspace { .. } => false,
         Command::DropDatabase(_) | Command::ChangeDatabase(_) | Command::FinishSchemaRename(_)
         | Command::DropTable { .. }

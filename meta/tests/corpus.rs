@@ -1,5 +1,5 @@
 //! Replays the corpus of the fuzz targets: their seeds and their findings. The only possible results are values,
-//! refusals and errors.
+//! rejections and errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -108,7 +108,7 @@ fn corpus() -> PathBuf {
 }
 
 #[test]
-fn what_fuzzing_begins_with_is_sound() {
+fn fuzz_seeds_are_valid() {
     for (name, bytes) in seeds() {
         meta_arbitrary(&bytes);
         if std::env::var_os("MERIDIAN_WRITE_CORPUS").is_some() {
@@ -119,7 +119,7 @@ fn what_fuzzing_begins_with_is_sound() {
 }
 
 #[test]
-fn entries_images_and_proposals_are_read_or_refused() {
+fn corpus_inputs_are_read_or_rejected() {
     let mut count = 0;
     for file in std::fs::read_dir(corpus()).unwrap() {
         let path = file.unwrap().path();
@@ -132,7 +132,7 @@ fn entries_images_and_proposals_are_read_or_refused() {
 }
 
 #[test]
-fn changed_entries_images_and_proposals_are_read_or_refused() {
+fn mutated_corpus_inputs_are_read_or_rejected() {
     let rounds = std::env::var("MERIDIAN_ROUNDS").map_or(2000, |rounds| rounds.parse().unwrap());
     let mut random = ChaCha8Rng::seed_from_u64(61);
     for (_, whole) in seeds() {

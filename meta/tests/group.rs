@@ -1,5 +1,5 @@
 //! Members of one group in one process, connected over loopback: elections, timestamps, joining and leaving, restarts,
-//! changed addresses, and folders that must be refused.
+//! changed addresses, and directories that must be rejected.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -30,7 +30,7 @@ fn deadline() -> Instant {
     Instant::now() + PATIENCE
 }
 
-/// An access node with its own folder and port. It may be running or not.
+/// An access node with its own directory and port. It may be running or not.
 struct AccessNode {
     folder: TempDir,
     address: String,
@@ -288,7 +288,7 @@ async fn three_members_agree_whoever_is_asked() {
     let views = [lab.view(0).await, lab.view(1).await, lab.view(2).await];
     assert!(views.iter().all(|view| *view == views[0]));
     assert!((0..3).all(|number| has_table(&views[0], &format!("t{number}"))));
-    // A second `cluster init` is refused by every node.
+    // A second `cluster init` is rejected by every node.
     let refused = lab.raw(1).init_cluster(wire::InitClusterRequest { replication_factor: 1 }).await.unwrap_err();
     assert_eq!(Refusal::from_status(refused).sqlstate(), "55000");
 }
@@ -443,7 +443,7 @@ async fn a_fourth_member_learns_and_votes_when_a_voter_has_left() {
     let error = tokio::time::timeout(PATIENCE, lab.nodes[leader].member().failed()).await.expect("in time");
     assert_eq!(
         error.to_string(),
-        format!("this access node cannot go on: node {leaving} was removed from the cluster")
+        format!("this access node cannot continue: node {leaving} was removed from the cluster")
     );
     lab.nodes[leader].stop().await;
     lab.wait_members(3, 0).await;
@@ -462,14 +462,14 @@ async fn a_fourth_member_learns_and_votes_when_a_voter_has_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_member_gets_an_image_when_the_log_is_gone() {
+async fn a_new_member_gets_a_snapshot_after_a_purge() {
     let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
     node.image_every_entries = 20;
     node.start().await;
     node.ready().await;
     let mut lab = Lab { nodes: vec![node] };
     let client = lab.client();
-    // The image takes several pieces.
+    // The snapshot takes several parts.
     let long = Command::SetSetting { name: "long".into(), value: Some("x".repeat(1 << 20)) };
     client.propose(long, deadline()).await.unwrap();
     for number in 0..100 {
@@ -593,7 +593,7 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
     let renamed = wire::JoinNode { name: "dn7".to_owned(), ..back.node.clone().unwrap() };
     let renamed = wire::JoinRequest { node: Some(renamed), ..back.clone() };
     let refused = client.join(renamed, deadline()).await.unwrap_err().to_string();
-    assert_eq!(refused, "the folder belongs to node \"dn1\", this process was started as \"dn7\"");
+    assert_eq!(refused, "the directory belongs to node \"dn1\", this process was started as \"dn7\"");
     let stranger = wire::JoinRequest { node_id: 99, ..back };
     let refused = client.join(stranger, deadline()).await.unwrap_err().to_string();
     assert!(refused.contains("is older than") && refused.contains("it has never had node 99"), "{refused}");
@@ -610,13 +610,13 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
         joined = twin => assert_eq!(joined.unwrap_err().sqlstate(), "42710"),
         () = heartbeats => panic!("the leader takes no heartbeats"),
     }
-    // Once the node is silent, one with an empty folder takes its name.
+    // Once the node is silent, one with an empty directory takes its name.
     until("dead again", || async { state() == Some(NodeState::Dead) }).await;
     assert_eq!(client.join(request, deadline()).await.unwrap().node, id.0 + 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bad_requests_are_refused_and_others_unaffected() {
+async fn bad_requests_are_rejected_and_others_unaffected() {
     let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
     node.start().await;
     node.ready().await;
@@ -641,7 +641,7 @@ async fn bad_requests_are_refused_and_others_unaffected() {
     lab.client().propose(create_table("cpu"), deadline()).await.unwrap();
 }
 
-/// The folder of a stopped member that was the only one in its cluster.
+/// The directory of a stopped member that was the only one in its cluster.
 async fn stopped_member() -> AccessNode {
     let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
     node.start().await;
@@ -657,7 +657,7 @@ fn flip(path: &Path, position: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_folder_is_refused_with_file_and_position_and_left_as_it_is() {
+async fn a_damaged_directory_is_reported_and_left_unchanged() {
     for (file, position) in [("vote", 20), ("identity", 20), ("log/00000000000000000000.log", 60)] {
         let node = stopped_member().await;
         let path = node.folder.path().join("meta").join(file);
@@ -685,7 +685,7 @@ async fn a_torn_end_of_the_log_is_cut_and_the_member_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_that_lost_a_file_is_refused() {
+async fn a_directory_that_lost_a_file_is_rejected() {
     for file in ["vote", "identity"] {
         let node = stopped_member().await;
         std::fs::remove_file(node.folder.path().join("meta").join(file)).unwrap();
@@ -700,7 +700,7 @@ async fn a_folder_that_lost_a_file_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_in_use_and_a_folder_of_another_cluster_are_refused() {
+async fn locked_and_foreign_directories_are_rejected() {
     let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
     node.start().await;
     node.ready().await;

@@ -20,7 +20,7 @@ use crate::sqlstate::{BAD_HYPERTABLE_INDEX_DEFINITION, INVALID_PARAMETER_VALUE};
 use crate::time::{TimeRange, TimeUs};
 use crate::workspace::Workspace;
 
-/// The setting with the number of copies of a new hypertable's chunks.
+/// The setting with the number of replicas of a new hypertable's chunks.
 pub const REPLICATION_FACTOR_DEFAULT: &str = "timescaledb.hypertable_replication_factor_default";
 /// The table option that sets [`Table::in_sync_min`].
 pub const IN_SYNC_MIN_OPTION: &str = "min_in_sync_replicas";
@@ -39,7 +39,7 @@ pub struct Table {
     pub kind: TableKind,
     /// The group of new times; see [`Self::group_at`].
     pub group: GroupId,
-    /// Wanted number of copies of each chunk.
+    /// Wanted number of replicas of each chunk.
     pub replication_factor: u16,
     /// Least number of in-sync replicas with which a chunk accepts writes (R26).
     pub in_sync_min: u16,
@@ -58,7 +58,7 @@ pub struct Table {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "each table has one kind, and tables are shared")]
 pub enum TableKind {
-    /// A reference table: one chunk for all of time, kept whole.
+    /// A plain table: one chunk for all of time, kept whole.
     Reference,
     Hypertable(Hypertable),
 }
@@ -202,7 +202,7 @@ impl Chunk {
         }
     }
 
-    /// Nodes with a copy, in sync or not.
+    /// Nodes with a replica, in sync or not.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.in_sync.iter().chain(&self.followers).copied()
     }
@@ -212,7 +212,7 @@ impl Chunk {
         self.nodes().any(|listed| listed == node)
     }
 
-    /// Whether the primary has a backup or a follower.
+    /// Whether the primary has other replicas, in sync or lagging.
     #[must_use]
     pub fn is_replicated(&self) -> bool {
         self.in_sync.len() + self.followers.len() > 1
@@ -272,13 +272,13 @@ pub struct Node {
 pub struct Standing {
     /// Label of the nodes that may fail together; empty if there is none.
     pub zone: String,
-    /// Its copies are moved to other nodes.
+    /// Its replicas are moved to other nodes.
     pub is_draining: bool,
     /// Set by `alter_data_node`: it gets no new chunks, and leads only those that no other node can.
     pub is_unavailable: bool,
     /// It has no space for writes, and is treated like an unavailable node.
     pub is_full: bool,
-    /// It has been dead for so long that its copies are replaced.
+    /// It has been dead for so long that its replicas are replaced.
     pub is_lost: bool,
     /// Its process is in an orderly stop, or has ended by one (R42).
     pub is_stopping: bool,
@@ -398,7 +398,7 @@ pub struct CatalogDelta {
 pub struct Cell {
     pub table: TableId,
     pub slot: Slot,
-    /// Start of the chunk interval; [`TimeUs::NEG_INFINITY`] for a reference table.
+    /// Start of the chunk interval; [`TimeUs::NEG_INFINITY`] for a plain table.
     pub start: TimeUs,
 }
 

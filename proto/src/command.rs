@@ -1,4 +1,4 @@
-//! Commands to the catalog, the content of Raft entries. Meta answers each with a [`Reply`] or a refusal.
+//! Commands to the catalog, the content of Raft entries. Meta answers each with a [`Reply`] or a rejection.
 
 use crate::catalog::{CatalogObject, Cell, Dimension, NodeRole, NodeState, Table};
 use crate::compression::CompressionChange;
@@ -23,7 +23,7 @@ use crate::transfer::{CatalogReplay, TransferStep};
 use crate::types::SqlType;
 use crate::workspace::WorkspaceStep;
 
-/// A change of the catalog. Applying it is synchronous and total. A refused command is an ordinary answer.
+/// A change of the catalog. Applying it is synchronous and total. A rejected command is an ordinary answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     CreateTable(CreateTable),
@@ -42,7 +42,7 @@ pub enum Command {
     SetCompression(SetCompression),
     ChangeDimensions(ChangeDimensions),
     /// Stores the series columns that a data node has chosen, unless the table has some. This is no DDL: the schema
-    /// version stays. Refused with `Conflict` if the table has another version.
+    /// version stays. Rejected with `Conflict` if the table has another version.
     ChooseSeries {
         table: TableId,
         schema_version: SchemaVersion,
@@ -73,7 +73,7 @@ pub enum Command {
         node: NodeId,
         state: NodeState,
     },
-    /// Removes a node. Refused while the node has chunks.
+    /// Removes a node. Rejected while the node has chunks.
     RemoveNode {
         node: NodeId,
     },
@@ -109,10 +109,10 @@ pub enum Command {
     ExtendOracle {
         upto: Ts,
     },
-    /// Appends the leader's marks (R33). This does not change the catalog's version. Idempotent.
+    /// Appends the leader's time index entries (R33). This does not change the catalog's version. Idempotent.
     NoteMarks {
         marks: Vec<TimeMark>,
-        /// Whether marks before the first one may have been lost.
+        /// Whether entries before the first one may have been lost.
         follows_gap: bool,
     },
     CreateObject {
@@ -126,7 +126,7 @@ pub enum Command {
     DropObject {
         oid: u32,
     },
-    /// Replaces the progress of a continuous aggregate by its next revision.
+    /// Replaces the refresh state of a continuous aggregate by its next revision.
     SetProgress {
         view: u32,
         progress: Progress,
@@ -151,7 +151,7 @@ pub enum Command {
     },
     /// Gives out the id of a new job.
     AllocateJob,
-    /// Refused if the table has a job with the same procedure.
+    /// Rejected if the table has a job with the same procedure.
     CreateJob(Box<Job>),
     AlterJob(Box<AlterJob>),
     DropJob {
@@ -173,7 +173,7 @@ pub enum Command {
         next_start: TimeUs,
         failure: Option<JobFailure>,
     },
-    /// Creates a workspace for a transaction or session of an access node, and answers its OID.
+    /// Opens pending DDL for a transaction or session of an access node, and returns its OID.
     OpenWorkspace {
         node: NodeId,
     },
@@ -200,7 +200,7 @@ pub enum Command {
     ChangeDatabase(DatabaseChange),
     /// Makes jobs, `integer_now` functions and default privileges follow. Rejected if a member has stayed behind.
     FinishSchemaRename(SchemaRename),
-    /// Raises the cluster version (R43). Refused unless every node runs a release that has it. Idempotent.
+    /// Raises the cluster version (R43). Rejected unless every node runs a release that has it. Idempotent.
     RaiseVersion(ClusterVersion),
     /// Stands for a command of the next cluster version, in tests that mix two releases. It changes nothing.
     Rehearsal,
@@ -333,7 +333,7 @@ pub struct CreateHypertable {
     /// Names of the data nodes to use; empty for all.
     pub data_nodes: Vec<String>,
     pub if_not_exists: bool,
-    /// All chunks of the table, which their primaries have sealed without rows in these epochs. The command is refused
+    /// All chunks of the table, which their primaries have sealed without rows in these epochs. The command is rejected
     /// if a chunk is missing here or has another epoch.
     pub sealed: Vec<(ChunkId, Epoch)>,
     /// Default indexes that the table gets with its dimensions.

@@ -35,7 +35,7 @@ pub struct OrderByName {
     pub nulls_first: bool,
 }
 
-/// Why settings are refused.
+/// Why settings are rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CompressionError {
@@ -81,7 +81,7 @@ impl Compression {
         Ok(after)
     }
 
-    /// Refuses a change that leaves out a list that was set before. Leaving it out could mean "unchanged" or "empty".
+    /// Rejects a change that leaves out a list that was set before. Leaving it out could mean "unchanged" or "empty".
     fn check_said(&self, change: &CompressionChange, after: &Self) -> Result<(), CompressionError> {
         let unsaid = |message: &str, detail| CompressionError {
             sqlstate: FEATURE_NOT_SUPPORTED,
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_that_cannot_be_are_named() {
+    fn errors_name_invalid_columns() {
         let check = |segment_by, order_by, message: &str| {
             let error = change(None, segment_by, order_by).unwrap_err();
             assert_eq!((error.sqlstate, error.message.as_str()), ("42601", message));
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_was_set_must_be_said_again() {
+    fn a_set_list_must_be_specified_again() {
         let before = change(None, by(&["host"]), order(&["rack"])).unwrap();
         let check = |segment_by, order_by, expected: Result<(), &str>| {
             let after = change(Some(&before), segment_by, order_by);

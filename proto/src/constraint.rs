@@ -49,7 +49,7 @@ pub struct Key {
     pub nulls_equal: bool,
     /// Created by CREATE UNIQUE INDEX, so not a constraint to SQL clients.
     pub is_index: bool,
-    /// SQL texts of all parts, if one of them is an expression. The constraint lists only the plain columns.
+    /// SQL strings of all parts, if one of them is an expression. The constraint lists only the plain columns.
     pub parts: Vec<String>,
     /// SQL text of the condition for the rows that a partial key covers.
     pub condition: Option<String>,
@@ -81,7 +81,7 @@ pub struct Timing {
 /// The effect on referencing rows when the referenced row is deleted or changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReferenceAction {
-    /// The statement is refused.
+    /// The statement is rejected.
     #[default]
     NoAction,
     Restrict,

@@ -29,7 +29,7 @@ pub struct Database {
     pub extensions: Vec<String>,
     /// False after DROP SCHEMA public. That schema is no object of the catalog.
     pub has_public_schema: bool,
-    /// The workspace that still copies the template's rows. The database is hidden so long, and is dropped with it.
+    /// The pending DDL that still copies the template's rows. The database is hidden meanwhile, and is dropped with it.
     pub builder: Option<u32>,
 }
 
@@ -107,7 +107,7 @@ impl Database {
         of(EVERYBODY).chain(role.settings.iter().cloned()).chain(of(role.id)).collect()
     }
 
-    /// As in TimescaleDB, the jobs of a template rest.
+    /// As in TimescaleDB, the jobs of a template do not run.
     #[must_use]
     pub fn runs_jobs(&self) -> bool {
         self.allows_connections && !self.is_template && self.builder.is_none()

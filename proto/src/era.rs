@@ -1,11 +1,11 @@
-//! Eras tell apart the histories of a catalog (R15).
+//! Timeline segments tell apart the histories of a catalog (R15).
 //!
-//! An older copy of the meta group's folders goes on to give the same versions to other changes, so a version alone
-//! names no state. An era is a run of changes that one process of an access node has proposed as the leader, and has
-//! the random mark of that process. Two catalogs with the same era at a version are equal up to that version.
+//! An older copy of the meta group's directories reuses versions for other changes, so a version alone names no state.
+//! A timeline segment is the run of changes that one process has proposed as the leader, and has that process's nonce.
+//! Two catalogs with the same segment at a version are equal up to that version.
 //!
-//! The catalog keeps each era as a setting: its first version is in the name, and its mark is the value.
-//! Further settings note the last recovery of the meta group, and the data nodes that were given up (R29).
+//! The catalog keeps each segment as a setting: its first version is in the name, and its nonce is the value. Further
+//! settings note the last recovery of the meta group, and the data nodes that were given up (R29).
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub const RECOVERED: &str = "recovery";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
     pub generation: u64,
-    /// The random mark of the attempt, which is also the mark of its era.
+    /// The nonce of the attempt, and of its timeline segment.
     pub mark: StartMark,
     /// The group's first catalog version.
     pub version: CatalogVersion,
@@ -69,18 +69,18 @@ impl wire::FenceState {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the catalog of the access nodes is older than one that this data node has seen: {0}; they run on an old copy of \
-     their folders. Nothing was deleted, and nothing is served. Stop the access nodes, start them on their newest \
-     folders, then start this node again. If those folders are lost, see `meridian cluster recover --help`"
+     their directories. Nothing was deleted, and nothing is served. Stop the access nodes, start them on their newest \
+     directories, then start this node again. If those are lost, see `meridian cluster recover --help`"
 )]
 pub struct OlderCatalog(pub String);
 
-/// The setting for an era that begins with the change `first`.
+/// The setting for a timeline segment that begins with the change `first`.
 #[must_use]
 pub fn setting(first: CatalogVersion, mark: StartMark) -> Setting {
     Setting { name: name(first), value: format!("{:016x}", mark.0) }
 }
 
-/// The era that `version` lies in; none for the changes of releases without eras.
+/// The timeline segment of `version`; none for changes of releases without timelines.
 #[must_use]
 pub fn at(settings: &BTreeMap<String, String>, version: CatalogVersion) -> StartMark {
     let found = settings.range(PREFIX.to_owned()..=name(version)).next_back();
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_era_lasts_until_the_next_begins() {
+    fn a_timeline_segment_lasts_until_the_next() {
         let eras = [(9, 0xa), (10, u64::MAX), (200, 0xa)];
         let eras = eras.map(|(first, mark)| setting(CatalogVersion(first), StartMark(mark)));
         let mut settings: BTreeMap<_, _> = eras.into_iter().map(|era| (era.name, era.value)).collect();

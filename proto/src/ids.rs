@@ -93,7 +93,7 @@ identity!(
     Incarnation(u64)
 );
 identity!(
-    /// Random number of one start of a process. It differs for a process that was started on a copy of the same folder.
+    /// Nonce of one start of a process. It differs for a process that was started on a copy of the same directory.
     StartMark(u64)
 );
 identity!(
@@ -105,13 +105,12 @@ identity!(
     Sequence(u64)
 );
 identity!(
-    /// A statement within its transaction, from 0. A statement sees the stages of earlier statements in its
-    /// transaction.
+    /// A statement within its transaction, from 0. A statement sees the write intents of earlier statements in it.
     CommandId(u32)
 );
 
 impl StartMark {
-    /// No mark. Data nodes have none, nor do folders of releases without marks.
+    /// No nonce. Data nodes have none, nor do directories of releases without nonces.
     pub const NONE: Self = Self(0);
 
     #[must_use]
@@ -152,7 +151,7 @@ impl Default for DatabaseId {
     }
 }
 
-/// Random id of the cluster, created at `cluster init` and written into every data folder.
+/// Random id of the cluster, created at `cluster init` and written into every data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterId(pub u128);
 

@@ -1,4 +1,4 @@
-//! The questions that a plan's leaf can put to a shard, beyond plain rows. Plans and the engine share these types.
+//! The requests that a scan strategy can make of a shard, beyond plain rows. Plans and the engine share these types.
 
 use arrow::compute::SortOptions;
 
@@ -80,7 +80,7 @@ pub struct SortColumn {
     pub nulls_first: bool,
 }
 
-/// A question about all rows of a table that lie within a scan's bounds. Columns by position in the table's schema.
+/// An aggregate over all rows of a table that lie within a scan's bounds. Columns by position in the table's schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fact {
     Rows,

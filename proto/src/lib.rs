@@ -1,17 +1,17 @@
-//! Definitions that all parts of Meridian share: ids, time, types, objects of the catalog, the slot hash, refusals, the
-//! record frame of all logs, and the messages between nodes.
+//! Definitions that all parts of Meridian share: ids, time, types, objects of the catalog, the slot hash, rejections,
+//! the record frame of all logs, and the messages between nodes.
 //!
 //! `ids`, `time`, `calendar`, `types` and `modifier` are basic values. `schema`, `constraint`, `compression`, `object`,
 //! `role`, `database`, `catalog` and `job` are objects built from them, and `command` changes these. `start`
 //! distinguishes the processes of a node. `slot` places rows, `row_hash` identifies rows, and `key_hash` identifies
 //! their keys. `rows` and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer.
-//! `convert` translates to and from `wire`. `leaf` has the questions that plans put to shards. `zone` has the rules of
-//! time zones. `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads
+//! `convert` translates to and from `wire`. `leaf` has the requests of scan strategies to shards. `zone` has the rules
+//! of time zones. `era` distinguishes the timelines of a catalog. `sqlstate` names the codes of errors. `bytea` reads
 //! escaped bytes. `numeric` and `packed` hold values as byte strings. `nan` makes all NaNs alike. `durations` and
 //! `usage` add up what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version.
-//! `uuidv7` reads the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has
-//! the value of an added column in older rows. `time_cover` sums up the times of changed rows. `series` has the
-//! columns by which segments are sorted.
+//! `uuidv7` reads the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has the
+//! value of an added column in older rows. `time_cover` sums up the times of changed rows. `series` has the columns by
+//! which segments are sorted.
 
 pub mod bytea;
 pub mod calendar;
@@ -81,6 +81,6 @@ pub use refusal::Refusal;
 pub use time::{TimeRange, TimeUs};
 pub use types::SqlType;
 
-/// Version of the messages between nodes. A node refuses any other version. Two releases must run side by side, so
+/// Version of the messages between nodes. A node rejects any other version. Two releases must run side by side, so
 /// messages only grow, and this number stays (R43).
 pub const WIRE_VERSION: u32 = 2;

@@ -1,4 +1,4 @@
-//! What a column's type says beyond the form in which its values are held: the digits of `timestamp(3)`, the fields of
+//! Type modifiers, the parts of a column's type beyond its representation: the digits of `timestamp(3)`, the fields of
 //! `interval day to second`, the limits of `numeric(50,2)`, or the name, enum or domain that it is. Arrow's types and
 //! the formats on disk do not have this. A value is rounded or cut when it is converted to such a type, as PostgreSQL
 //! does (`AdjustTimestampForTypmod` and similar functions).
@@ -38,10 +38,10 @@ const HEADER: i32 = 4;
 pub enum Modifier {
     /// Digits of the second's fraction: `timestamp(p)`, `time(p)`.
     Digits(u8),
-    /// Labels of an enum type, or texts of a composite type. The OID is that of the column's type, so for arrays it has
-    /// [`ARRAY_OID_BIT`].
+    /// Labels of an enum type, or strings of a composite type. The OID is that of the column's type, so for arrays it
+    /// has [`ARRAY_OID_BIT`].
     UserType(u32),
-    /// Texts of the type `name`.
+    /// Strings of the type `name`.
     Name,
     /// Limits that no decimal of 128 bits has.
     Numeric {
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn intervals_lose_what_their_fields_leave_out() {
+    fn intervals_are_truncated_to_their_fields() {
         let ns = |hours: i64, minutes: i64, us: i64| ((hours * 60 + minutes) * 60_000_000 + us) * 1000;
         let whole = IntervalMonthDayNano::new(14, 3, ns(4, 5, 6_789_123));
         let check = |modifier: Modifier, months, days, nanoseconds| {

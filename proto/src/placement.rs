@@ -1,4 +1,4 @@
-//! Commands that change where the copies of chunks lie.
+//! Commands that change where the replicas of chunks lie.
 
 use crate::ids::{ChunkId, Epoch, GroupId, Incarnation, NodeId, TableId};
 use crate::replicas::Proposal;
@@ -11,7 +11,7 @@ pub enum PlacementCommand {
         node: NodeId,
         proposals: Vec<(ChunkId, Proposal)>,
     },
-    /// Makes a damaged copy a follower. Refused unless a sound copy remains.
+    /// Marks a damaged replica as lagging. Rejected unless a sound replica remains.
     DiscardCopy {
         chunk: ChunkId,
         node: NodeId,
@@ -36,7 +36,7 @@ pub enum PlacementCommand {
     ReplaceNode {
         node: NodeId,
     },
-    /// Removes a data node. With `force` it may have copies, as long as each chunk keeps another one.
+    /// Removes a data node. With `force` it may have replicas, as long as each chunk keeps another one.
     DeleteNode {
         node: NodeId,
         force: bool,

@@ -1,4 +1,4 @@
-//! Refusals: a node's answer when the caller, an operator or time must solve the problem. Each has a SQLSTATE that
+//! Rejections: a node's answer when the caller, an operator or time must solve the problem. Each has a SQLSTATE that
 //! tells a client what it may do (R25). With 40001, 53xxx and 57P0x the statement was surely not applied; with 08007
 //! this is unknown.
 
@@ -14,17 +14,17 @@ pub enum Refusal {
     #[error("chunk {chunk} is at epoch {current}, the request was made for {asked}")]
     StaleEpoch { chunk: ChunkId, asked: Epoch, current: Epoch },
     /// The node does not lead this chunk, by the catalog version that it knows.
-    #[error("chunk {chunk} is not led here as of catalog version {known}")]
+    #[error("this node is not the primary of chunk {chunk} as of catalog version {known}")]
     NotPrimary { chunk: ChunkId, known: CatalogVersion },
     #[error("chunk {0} is being dropped")]
     Dropping(ChunkId),
     /// The rows were made for another schema version (R18).
     #[error("rows have schema version {asked}, the table is at {current}")]
     SchemaVersion { asked: SchemaVersion, current: SchemaVersion },
-    /// The oracle has not issued this snapshot, or it lies below the history horizon.
+    /// The oracle has not issued this snapshot, or it lies below the GC horizon.
     #[error("snapshot {snapshot} cannot be read here: {reason}")]
     Snapshot { snapshot: Ts, reason: String },
-    /// The transaction was aborted, or its stage no longer exists.
+    /// The transaction was aborted, or its write intent no longer exists.
     #[error("the transaction was aborted: {0}")]
     Aborted(String),
     /// A concurrent change conflicts. Retry with a new snapshot.
@@ -65,7 +65,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// A refused catalog command.
+    /// A rejected catalog command.
     #[must_use]
     pub fn catalog(sqlstate: &str, message: impl Into<String>) -> Self {
         Self::Catalog { sqlstate: sqlstate.to_owned(), message: message.into(), hint: None }
@@ -99,7 +99,7 @@ impl Refusal {
         matches!(self, Self::StaleEpoch { .. } | Self::NotPrimary { .. } | Self::Unavailable(_))
     }
 
-    /// The refusal of a request that commits nothing, such as a read. Its outcome is never unknown (R25).
+    /// The rejection of a request that commits nothing, such as a read. Its outcome is never unknown (R25).
     #[must_use]
     pub fn not_applied(self) -> Self {
         match self {

@@ -42,7 +42,7 @@ impl ClusterVersion {
         value.and_then(|value| value.parse().ok()).map_or(Self::NONE, Self)
     }
 
-    /// Refuses `what` in a cluster of this version, if only a later version has it.
+    /// Rejects `what` in a cluster of this version, if only a later version has it.
     pub fn require(self, needed: Self, what: &str) -> Result<(), Refusal> {
         if needed <= self {
             return Ok(());
@@ -75,7 +75,7 @@ impl Release {
         ClusterVersion(self.version.0.saturating_sub(1)).max(ClusterVersion::FIRST)
     }
 
-    /// Refuses a cluster in which the binary cannot run.
+    /// Rejects a cluster in which the binary cannot run.
     pub fn check(&self, cluster: ClusterVersion) -> Result<(), Refusal> {
         let remedy = match cluster {
             ClusterVersion::NONE => return Ok(()),

@@ -1,4 +1,4 @@
-//! The replicas of a chunk in one epoch, and what primaries and the meta group tell each other about them.
+//! The replicas of a chunk in one epoch, and the messages between primaries and the meta group about them.
 
 use crate::ids::{Epoch, Lsn, NodeId};
 
@@ -52,7 +52,7 @@ impl ReplicaSet {
         Self { epoch, primary: node, in_sync: vec![node], wanted: vec![node], in_sync_min: 1, ..Self::default() }
     }
 
-    /// Backups and followers.
+    /// The replicas other than the primary, in sync or lagging.
     pub fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.in_sync.iter().chain(&self.followers).copied().filter(|node| *node != self.primary)
     }
@@ -68,7 +68,7 @@ impl ReplicaSet {
         self.in_sync.contains(&node) || self.followers.contains(&node)
     }
 
-    /// Whether the node may take office in this epoch. A suspect may lack acknowledged records (R27).
+    /// Whether the node may be promoted in this epoch. A suspect may lack acknowledged records (R27).
     #[must_use]
     pub fn is_led_by(&self, node: NodeId) -> bool {
         self.primary == node && self.in_sync.contains(&node) && !self.suspects.contains(&node)

@@ -1,4 +1,4 @@
-//! Roles, and what each of them may do with relations, schemas and databases.
+//! Roles, and their privileges on relations, schemas and databases.
 
 use crate::ids::{DatabaseId, RoleId};
 use crate::time::TimeUs;
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn the_right_to_grant_goes_alone_or_with_the_privilege() {
+    fn grant_option_is_revoked_alone_or_with_the_privilege() {
         let mut access = Access::initial(20_000);
         let all = Grant { grantable: Privileges::SELECT, ..grant(7, Privileges::SELECT) };
         access.change(AccessChange::Grant(all));

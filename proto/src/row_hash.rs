@@ -1,5 +1,5 @@
 //! Identifies rows by their values. A change names a row by a 128-bit hash of all its columns. Positions would not do:
-//! they differ between copies, and change when files are rewritten.
+//! they differ between replicas, and change when files are rewritten.
 //!
 //! The hash of a row is the sum of its columns' hashes (XXH3-128, seeded with the column's id). NULL adds nothing, and
 //! the hash of each column's missing value is subtracted. So a row keeps its hash when a column is added.
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_have_one_hash_wherever_they_stand_and_different_rows_different_ones() {
+    fn row_hashes_depend_on_values_not_positions() {
         let all = hashes(&columns());
         let unique: std::collections::BTreeSet<_> = all.iter().collect();
         assert_eq!(unique.len(), 4, "the first and the last differ in the order of a list");

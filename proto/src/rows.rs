@@ -106,7 +106,7 @@ pub fn decode_rows(bytes: &Bytes, schema: &SchemaRef) -> Result<RecordBatch, Row
     }
 }
 
-/// Refuses nodes with more rows than their buffers have bits: Arrow panics over a null bitmap that is too short.
+/// Rejects nodes with more rows than their buffers have bits: Arrow panics over a null bitmap that is too short.
 fn check_nodes(batch: arrow::ipc::RecordBatch<'_>, schema: &SchemaRef) -> Result<(), RowsError> {
     let mut nodes = batch.nodes().into_iter().flatten();
     let mut buffers = batch.buffers().into_iter().flatten();

@@ -1,9 +1,8 @@
 //! Starts of a node's process. They decide which of two processes that claim to be the same node must not act (R3).
 //!
-//! A folder can be copied, and the copies count their starts alike. So the number alone does not distinguish them. Each
-//! start therefore also draws a random mark. The folder keeps the marks of its starts since the last one that the
-//! cluster has heard of, and the catalog keeps the mark of that last one. If a process's folder has another mark for
-//! that start, the folder is a copy.
+//! A directory can be copied, and the copies count their starts alike. Each start therefore also draws a nonce. The
+//! directory keeps the nonces of its starts since the last one that the cluster knows, and the catalog keeps the nonce
+//! of that last one. A directory with another nonce for that start is a copy.
 //!
 //! An objection is final, however old the catalog is that it comes from: a start that a catalog knows has really
 //! happened.
@@ -12,18 +11,18 @@ use std::cmp::Ordering;
 
 use crate::ids::{Incarnation, NodeId, StartMark};
 
-/// A start of a node's process, as recorded in its folder.
+/// A start of a node's process, as recorded in its directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub mark: StartMark,
-    /// Earlier starts of the same folder, in order. The first is the last one that the cluster is known to have heard
-    /// of.
+    /// Earlier starts of the same directory, in order. The first is the last one that the cluster is known to have
+    /// heard of.
     pub before: Vec<PastStart>,
 }
 
-/// An earlier start of a folder.
+/// An earlier start of a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastStart {
     pub incarnation: Incarnation,
@@ -38,7 +37,7 @@ pub struct HeardStart {
 }
 
 impl Start {
-    /// A start without a mark.
+    /// A start without a nonce.
     #[must_use]
     pub fn unmarked(node: NodeId, incarnation: Incarnation) -> Self {
         Self { node, incarnation, mark: StartMark::NONE, before: Vec::new() }
@@ -63,12 +62,12 @@ impl HeardStart {
                 self.incarnation
             ));
         }
-        // If the folder no longer remembers this start, the cluster has heard of a later one, and this catalog is
+        // If the directory no longer remembers this start, the cluster has heard of a later one, and this catalog is
         // behind. Then there is no objection.
         let own = start.mark_of(self.incarnation)?;
         let is_other = own.is_said() && self.mark.is_said() && own != self.mark;
         is_other.then(|| {
-            format!("start {} of node {node} was another process: this data folder is a copy of its", self.incarnation)
+            format!("start {} of node {node} was another process: this data directory is a copy", self.incarnation)
         })
     }
 }
@@ -96,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_of_the_start_that_was_heard_goes_on() {
+    fn the_original_directory_may_start() {
         check((5, 50), &start(5, 50, &[]), "");
         check((5, 50), &start(6, 60, &[(5, 50)]), "");
         // The node was started several times while it could not reach the cluster.
@@ -105,8 +104,8 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_the_folder_does_not() {
-        let copy = "start 6 of node 2 was another process: this data folder is a copy of its";
+    fn a_copied_directory_may_not_start() {
+        let copy = "start 6 of node 2 was another process: this data directory is a copy";
         check((6, 61), &start(6, 60, &[(5, 50)]), copy);
         // The copy has had more starts than the original.
         check((6, 61), &start(9, 90, &[(5, 50), (6, 60), (7, 70), (8, 80)]), copy);
@@ -120,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_without_marks_are_told_apart_by_their_number() {
+    fn starts_without_nonces_differ_by_incarnation() {
         check((5, 0), &start(5, 50, &[]), "");
         check((5, 50), &Start::unmarked(NodeId(2), Incarnation(5)), "");
         check(

@@ -1,15 +1,15 @@
-//! Marks, which tie the oracle's timestamps to the clock.
+//! The time index, which maps clock times to the oracle's timestamps.
 
 use crate::ids::{CatalogVersion, Ts};
 use crate::time::TimeUs;
 use crate::wire;
 
-/// Length of the periods of which each keeps its last mark. A time shows every commit that is this much older.
+/// Length of the periods of which each keeps its last entry. A time shows every commit that is this much older.
 pub const MARK_SPACING_US: i64 = 100_000;
 /// Start of the name of a setting that holds a restore point's time, in microseconds since 1970.
 pub const RESTORE_POINT_PREFIX: &str = "restore_point.";
 
-/// The state of the cluster from `time` on, until the next mark.
+/// The state of the cluster from `time` on, until the next entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeMark {
     /// Time by the clock of the meta group's leader.
@@ -18,7 +18,7 @@ pub struct TimeMark {
     pub version: CatalogVersion,
 }
 
-/// The answer for a time whose state is unknown: the times of the nearest marks.
+/// The answer for a time whose state is unknown: the times of the nearest entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NoMark {
     pub earlier: Option<TimeUs>,

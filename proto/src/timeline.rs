@@ -1,6 +1,6 @@
 //! Timelines tell a cluster from the copies of its directories, which have the same id and use the same stores (R44).
 //!
-//! A timeline is the list of a catalog's eras. A copy that is started gets a new era, so the two timelines share the
+//! A timeline is the list of a catalog's segments. A started copy gets a new segment, so the two timelines share the
 //! points up to the copy and no later one. Each stored object has an origin: the point at which it was written.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ pub struct TimelinePoint {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CatalogTimeline {
     pub version: CatalogVersion,
-    /// The first point of each era, in order.
+    /// The first point of each timeline segment, in order.
     pub eras: Vec<TimelinePoint>,
 }
 
@@ -62,7 +62,7 @@ impl CatalogTimeline {
         point.version <= self.version && self.point_at(point.version) == point
     }
 
-    /// The announced points that lie on other timelines. The newest point of an era stands for its earlier ones.
+    /// The announced points that lie on other timelines. The newest point of a segment stands for its earlier ones.
     #[must_use]
     pub fn foreign_tips(&self, announced: impl IntoIterator<Item = TimelinePoint>) -> Vec<TimelinePoint> {
         let mut tips = BTreeMap::new();

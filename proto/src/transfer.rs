@@ -1,5 +1,5 @@
-//! Backups and restores while they run (R34). Each belongs to a workspace, so it ends with its access node's process.
-//! Only the workspace of an interrupted restore stays, for the restore that resumes it (R51).
+//! Running backups and restores (R34). Each belongs to a pending DDL entry, so it ends with its access node's process.
+//! Only the entry of an interrupted restore stays, for the restore that resumes it (R51).
 
 use crate::catalog::{CatalogObject, CatalogObjectKey, Cell, Table};
 use crate::ids::{ChunkId, Ts};
@@ -42,7 +42,7 @@ pub enum TransferKind {
     Restore,
     TableRestore,
     DatabaseRestore,
-    /// A restore that has failed or lost its access node. Its workspace belongs to no process.
+    /// A restore that has failed or lost its access node. Its pending DDL belongs to no process.
     Interrupted,
 }
 
@@ -68,21 +68,21 @@ pub struct Floors {
 pub enum TransferStep {
     /// A transfer that writes to the store gets a new number, above the one that it names.
     Begin(Transfer, Floors),
-    /// Also proves that the workspace is still there.
+    /// Also proves that the pending DDL is still there.
     Report(TransferProgress),
     /// Keeps the chunks that are dropped from now on, or releases them.
     KeepDropped(bool),
     /// Notes a complete backup, with the time of its snapshot.
     Complete(TimeUs),
-    /// Creates the tables in the workspace's private schema, without their constraints.
+    /// Creates the tables in the pending DDL's private schema, without their constraints.
     AddTables(Vec<Table>),
     /// Creates chunks with one replica each, and answers their ids. Each cell comes with its time of creation.
     AddChunks(Vec<(Cell, Option<TimeUs>)>),
     /// Gives the tables their names and constraints, and creates the other objects.
     Publish(Vec<CatalogObject>),
-    /// Drops chunks of the workspace's tables.
+    /// Drops chunks of the pending DDL's tables.
     DropChunks(Vec<ChunkId>),
-    /// Ends the workspace of a restore, and leaves nothing to resume.
+    /// Ends the pending DDL of a restore, and leaves nothing to resume.
     Discard,
     /// Makes a restore leave nothing to resume. Its chunks are about to get more than their backup's rows.
     EndResumption,

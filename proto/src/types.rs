@@ -89,8 +89,8 @@ pub const ARRAY_OID_BIT: u32 = 1 << 30;
 /// Key of the Arrow field metadata with the name of the SQL type, for Arrow types that several SQL types share.
 pub const SQL_TYPE_KEY: &str = "meridian.type";
 /// Precision and scale of columns that were declared `numeric` before [`crate::numeric`] existed. They keep their
-/// behaviour: a value that needs more digits is refused, never rounded, and trailing zeros are not shown. No column can
-/// be declared with this precision, which distinguishes them from numeric(38,16). Their values are decimals of
+/// behaviour: a value that needs more digits is rejected, never rounded, and trailing zeros are not shown. No column
+/// can be declared with this precision, which distinguishes them from numeric(38,16). Their values are decimals of
 /// [`NUMERIC_DIGITS_MAX`] digits.
 pub const NUMERIC_UNLIMITED: (u8, i8) = (39, 16);
 /// Most digits of a numeric with precision and scale.

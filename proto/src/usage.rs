@@ -1,4 +1,4 @@
-//! Sums of what threads and nodes have counted for statements, databases and tables.
+//! Sums of the usage counters of statements, databases and tables, over threads and nodes.
 
 use std::collections::BTreeMap;
 

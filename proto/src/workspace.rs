@@ -1,7 +1,7 @@
-//! Workspaces: the part of the catalog that belongs to one transaction or session (R16).
+//! Pending DDL: the part of the catalog that belongs to one transaction or session (R16).
 //!
-//! A workspace has a private SQL schema for new tables, and claims existing tables whose columns are changing. At
-//! COMMIT it holds the transaction's DDL like a stage, until the decision holder has decided.
+//! Pending DDL has a private SQL schema for new tables, and fences existing tables whose columns are changing. At
+//! COMMIT it holds the transaction's commands like a write intent, until the commit record is written.
 
 use crate::command::Command;
 use crate::ids::{ChunkId, DatabaseId, Incarnation, NodeId, TableId, TransactionId, Ts};
@@ -17,31 +17,31 @@ pub struct Workspace {
     pub oid: u32,
     /// The database whose objects the prepared DDL names.
     pub database: DatabaseId,
-    /// Access node of the owner. Other nodes end the workspace once this incarnation is gone.
+    /// Access node of the owner. Other nodes end the pending DDL once this incarnation is gone.
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub claims: Vec<Claim>,
     /// The transaction's requests for strong locks, granted or not.
     pub locks: Vec<TableLock>,
-    /// DDL that waits for the decision. The catalog refuses every change that would make this DDL fail.
+    /// DDL that waits for the decision. The catalog rejects every change that would make this DDL fail.
     pub prepared: Vec<Command>,
-    /// The transaction's rows; `None` until the workspace is prepared.
+    /// The transaction's rows; `None` until the DDL is prepared.
     pub stages: Option<Stages>,
     /// Commit timestamp of the rows, once the DDL is applied.
     pub commit: Option<Ts>,
-    /// The backup or restore that the workspace is for.
+    /// The backup or restore that this entry is for.
     pub transfer: Option<Transfer>,
 }
 
 /// The columns that data nodes store for a table while a transaction changes it. The table itself has another schema
-/// version, so data nodes refuse the statements of everybody else (R17).
+/// version, so data nodes reject the statements of everybody else (R17).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     pub table: TableId,
     pub schema: TableSchema,
 }
 
-/// The chunks in which a transaction has staged rows.
+/// The chunks in which a transaction has write intents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stages {
     pub transaction: TransactionId,
@@ -51,13 +51,13 @@ pub struct Stages {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WorkspaceStep {
-    /// Sets the stored columns of a table. The claim carries the schema version that it replaces.
+    /// Sets the stored columns of a table. The fence carries the schema version that it replaces.
     Claim(Claim),
     /// Queues requests for strong locks. The catalog sets their places.
     Lock(Vec<TableLock>),
     /// Removes the requests with these numbers.
     Unlock(Vec<u64>),
-    /// Keeps the DDL for the decision. Without stages there is no decision, and the DDL is applied at once.
+    /// Prepares the DDL for the commit. Without intents there is no commit record, and the DDL is applied at once.
     Prepare {
         commands: Vec<Command>,
         stages: Option<Stages>,
@@ -65,10 +65,10 @@ pub enum WorkspaceStep {
     /// Applies the prepared DDL. Idempotent.
     Commit(Ts),
     Transfer(TransferStep),
-    /// Drops the private schema and releases the claims and locks. Idempotent.
+    /// Drops the private schema and releases the fences and locks. Idempotent.
     Close {
-        /// Whether the transaction was aborted, or all participants have logged its commit. A prepared workspace is
-        /// not closed otherwise.
+        /// Whether the transaction was aborted, or all participants have logged its commit. Prepared DDL is not closed
+        /// otherwise.
         is_resolved: bool,
     },
 }
@@ -84,20 +84,20 @@ impl Workspace {
         self.claims.iter().find(|claim| claim.table == table)
     }
 
-    /// The stages whose decision the workspace waits for.
+    /// The write intents whose commit record the DDL waits for.
     #[must_use]
     pub fn in_doubt(&self) -> Option<&Stages> {
         self.stages.as_ref().filter(|_| self.commit.is_none())
     }
 }
 
-/// Name of a workspace's SQL schema.
+/// Name of the private SQL schema of pending DDL.
 #[must_use]
 pub fn private_namespace(workspace: u32) -> String {
     format!("{PRIVATE_PREFIX}{workspace}")
 }
 
-/// The workspace that an SQL schema belongs to, if it is private.
+/// The pending DDL that an SQL schema belongs to, if it is private.
 #[must_use]
 pub fn workspace_of(namespace: &str) -> Option<u32> {
     namespace.strip_prefix(PRIVATE_PREFIX)?.parse().ok()

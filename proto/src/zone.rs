@@ -10,7 +10,7 @@ pub use database::{Database, Named};
 
 const US_PER_SECOND: i64 = 1_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
-/// Greatest offset in hours. PostgreSQL refuses a week or more.
+/// Greatest offset in hours. PostgreSQL rejects a week or more.
 const OFFSET_HOURS_MAX: i32 = 24 * 7 - 1;
 
 /// The rules of a zone.

@@ -253,7 +253,7 @@ impl Store {
     }
 }
 
-/// All objects of an image.
+/// All objects of a chunk backup.
 pub fn objects_of(image: &ChunkImage) -> impl Iterator<Item = &StoredObject> {
     image.manifest.iter().chain(image.segments.iter().filter_map(|segment| segment.object.as_ref()))
 }

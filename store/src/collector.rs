@@ -148,7 +148,7 @@ fn number_of(object: &Path) -> Option<u64> {
     object.parts().nth(2)?.as_ref().parse().ok()
 }
 
-/// Removes empty folders, and the half-written files of killed nodes, which no listing shows.
+/// Removes empty directories, and the half-written files of killed nodes, which no listing shows.
 fn sweep(objects: &std::path::Path, upto: u64, ownership: &BackupOwnership) -> std::io::Result<()> {
     for folder in std::fs::read_dir(objects)? {
         let folder = folder?;
@@ -164,7 +164,7 @@ fn sweep(objects: &std::path::Path, upto: u64, ownership: &BackupOwnership) -> s
                     std::fs::remove_file(file.path())?;
                 }
             }
-            // The call fails unless the folder is empty.
+            // The call fails unless the directory is empty.
             let _ = std::fs::remove_dir(folder.path());
         }
     }

@@ -1,4 +1,4 @@
-//! A store of backups or of the tier: a shared folder or a prefix on S3. Only this crate imports `object_store`.
+//! A store of backups or of the tier: a shared directory or a prefix on S3. Only this crate imports `object_store`.
 //!
 //! A `location` says where a `store` is. `objects` never change, and are checked against their SHA-256 when they are
 //! read. `backups` has the descriptors, which make backups exist. `verify` checks a backup, and the `collector` deletes

@@ -76,7 +76,7 @@ impl Locations {
         let missing = || Refusal::Catalog {
             sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
             message: format!("{key} is not configured"),
-            hint: Some(format!("Set {key} on every node to the same folder (file:///...) or S3 prefix (s3://...).")),
+            hint: Some(format!("Set {key} on every node to the same directory (file:///...) or S3 prefix (s3://...).")),
         };
         location.as_ref().ok_or_else(missing)?.open().await
     }
@@ -93,12 +93,12 @@ impl Locations {
 }
 
 impl Location {
-    /// Reads `file:///folder` or `s3://bucket/prefix`. An error does not repeat the URL, which may hold a password.
+    /// Reads `file:///directory` or `s3://bucket/prefix`. An error does not repeat the URL, which may hold a password.
     pub fn parse(url: &str, options: &S3Options, timeout: Duration) -> Result<Self, String> {
         let backend = match url.split_once("://") {
             Some(("file", folder)) if folder.starts_with('/') => Backend::Folder(folder.into()),
             Some(("s3", rest)) => Backend::of_s3(rest, options)?,
-            _ => return Err("expected file:///an/absolute/folder or s3://bucket/prefix".to_owned()),
+            _ => return Err("expected file:///an/absolute/directory or s3://bucket/prefix".to_owned()),
         };
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
@@ -116,7 +116,7 @@ impl Location {
         Self { purpose, keys, ..self }
     }
 
-    /// A folder must exist. If it were created, backups for a share that is not mounted would stay on the node's disk.
+    /// A directory must exist. If it were created, backups for an unmounted share would stay on the node's disk.
     pub async fn open(&self) -> Result<Store, Refusal> {
         let location = self.clone();
         let opening = tokio::task::spawn_blocking(move || location.connect());
@@ -132,7 +132,7 @@ impl Location {
 
     fn connect(&self) -> Result<Store, String> {
         match &self.backend {
-            Backend::Folder(folder) if !folder.is_dir() => Err("there is no such folder".to_owned()),
+            Backend::Folder(folder) if !folder.is_dir() => Err("there is no such directory".to_owned()),
             Backend::Folder(folder) => {
                 let files = LocalFileSystem::new_with_prefix(folder).map_err(|error| error.to_string())?;
                 let store = Store::on(Arc::new(files.with_fsync(true)), &self.url, self.timeout);

@@ -19,8 +19,8 @@ use crate::store::{Store, failure};
 
 /// Bytes of one request. S3 takes 10,000 parts of at least 5 MiB, which makes 80 GiB an object.
 const PART_BYTES: usize = 8 << 20;
-/// The same for a read in a folder, and for a write on a shared disk. Requests are cheap there, and small parts reuse
-/// memory that the processor has cached.
+/// The same for a read in a directory, and for a write on a shared disk. Requests are cheap there, and small parts
+/// reuse memory that the processor has cached.
 const FILE_PART_BYTES: usize = 1 << 20;
 pub(crate) const NAME_BYTES: usize = 16;
 

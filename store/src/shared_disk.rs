@@ -1,5 +1,5 @@
-//! Uploads into a folder on the disk of the node's own log. A commit's sync waits for all bytes that the disk was given
-//! before, so beside commits an upload gives it few at a time.
+//! Uploads into a directory on the disk of the node's own log. A commit's sync waits for all bytes that the disk was
+//! given before, so beside commits an upload gives it few at a time.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -29,7 +29,7 @@ pub(crate) struct SharedDisk {
     is_busy: IsBusy,
     /// The lock that lets one upload write at a time beside commits.
     turn: Mutex<()>,
-    /// The folders whose own entries are synced.
+    /// The directories whose own entries are synced.
     folders: Mutex<HashSet<PathBuf>>,
 }
 
@@ -47,7 +47,7 @@ struct Staged {
 }
 
 impl SharedDisk {
-    /// `None` if the two folders lie on different devices.
+    /// `None` if the two directories lie on different devices.
     pub(crate) fn of(root: &Path, own: &Path, is_busy: IsBusy) -> Option<Self> {
         let is_shared = root.metadata().ok()?.dev() == own.metadata().ok()?.dev();
         is_shared.then(|| Self { root: root.to_owned(), is_busy, turn: Mutex::default(), folders: Mutex::default() })

@@ -20,11 +20,11 @@ use crate::shared_disk::{IsBusy, SharedDisk};
 pub struct Store {
     pub(crate) objects: Arc<dyn ObjectStore>,
     pub(crate) url: Arc<str>,
-    /// The root, if the store is a folder.
+    /// The root, if the store is a directory.
     pub(crate) folder: Option<PathBuf>,
-    /// The folder's disk, if the node's log lies on it too.
+    /// The directory's disk, if the node's log lies on it too.
     pub(crate) shared_disk: Option<Arc<SharedDisk>>,
-    /// Texts that no message may contain. S3 repeats the key's id in some of its errors.
+    /// Strings that no message may contain. S3 repeats the key's id in some of its errors.
     pub(crate) secrets: Arc<[String]>,
     pub(crate) timeout: Duration,
     pub(crate) purpose: Purpose,
@@ -47,11 +47,11 @@ impl Store {
         }
     }
 
-    /// Makes uploads give way to commits, if the store is a folder on the same disk as `own`.
+    /// Makes uploads give way to commits, if the store is a directory on the same disk as `own`.
     pub async fn beside(self, own: PathBuf, is_busy: IsBusy) -> Self {
         let Some(root) = self.folder.clone() else { return self };
         let found = tokio::task::spawn_blocking(move || SharedDisk::of(&root, &own, is_busy));
-        // A folder that hangs gives its error at the first request.
+        // A directory that hangs gives its error at the first request.
         let found = tokio::time::timeout(self.timeout, found).await;
         Self { shared_disk: found.ok().and_then(Result::ok).flatten().map(Arc::new), ..self }
     }
@@ -135,7 +135,7 @@ impl Store {
     }
 }
 
-/// A failure of the store says nothing about a node or a replica, so it is no refusal that nodes act on.
+/// A failure of the store says nothing about a node or a replica, so it is no rejection that nodes act on.
 pub(crate) fn failure(sqlstate: &str, message: String) -> Refusal {
     Refusal::Statement { sqlstate: sqlstate.to_owned(), message }
 }

@@ -1,4 +1,4 @@
-//! The store on a folder and in memory. `faulty` is a backend that fails, and `runners` a simulation on it.
+//! The store on a directory and in memory. `faulty` is a backend that fails, and `runners` a simulation on it.
 
 mod faulty;
 mod samples;

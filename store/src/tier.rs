@@ -90,14 +90,14 @@ impl Store {
         self.delete(&object.origin_path(origin)).await
     }
 
-    /// Removes the half-written files of killed nodes and the empty folders, if they are older than `age`.
+    /// Removes the half-written files of killed nodes and the empty directories, if they are older than `age`.
     pub async fn sweep_tiered(&self, cluster: ClusterId, age: Duration) {
         let Some(folder) = self.folder.as_ref().map(|folder| folder.join(root(cluster).as_ref())) else { return };
         // The next collector tries again.
         let _ = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || sweep(&folder, age))).await;
     }
 
-    /// Makes sure that a folder has the cluster's tier. A write into the mount point of a missing share would hide
+    /// Makes sure that a directory has the cluster's tier. A write into the mount point of a missing share would hide
     /// the only copy of its rows. So the tier is created only if it `is_new` to the catalog, and the node lacks the
     /// file `seen`.
     pub async fn check_mounted(&self, cluster: ClusterId, seen: PathBuf, is_new: bool) -> Result<(), Refusal> {
@@ -122,7 +122,7 @@ impl Store {
 
     fn no_folder(&self, cluster: ClusterId) -> Refusal {
         self.purpose.note(RequestEvent::Failure);
-        failure(IO_ERROR, format!("{} has no folder {}", self.url, root(cluster)))
+        failure(IO_ERROR, format!("{} has no directory {}", self.url, root(cluster)))
     }
 }
 
@@ -165,7 +165,7 @@ fn sweep(root: &std::path::Path, age: Duration) -> std::io::Result<()> {
                 std::fs::remove_file(file.path())?;
             }
         }
-        // The call fails unless the folder is empty.
+        // The call fails unless the directory is empty.
         let _ = std::fs::remove_dir(folder.path());
     }
     Ok(())

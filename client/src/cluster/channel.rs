@@ -23,11 +23,11 @@ use super::addressee::{Addressee, NodeChannel, OwnNodes};
 use super::credentials::Credentials;
 use super::local::{LocalDataNode, LocalMember, WeakDataNode, WeakMember};
 
-/// Longest message between nodes: a piece of rows with its header.
+/// Longest message between nodes: a write batch with its header.
 pub const MESSAGE_BYTES_MAX: usize = 80 << 20;
 /// Longest message that holds a whole catalog: ten million chunks of 100 bytes.
 pub const CATALOG_BYTES_MAX: usize = 1 << 30;
-/// HTTP/2 window of a call. 8 MiB x a few pieces in flight keep a 25 GbE link busy at 1 ms round trip.
+/// HTTP/2 window of a call. 8 MiB x a few batches in flight keep a 25 GbE link busy at 1 ms round trip.
 pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 /// HTTP/2 window of a connection: the largest there is. Unread bytes of every stream count against it, so a smaller
 /// window would let a few unread streams stop all others.
@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn scans_beyond_the_wide_windows_get_narrow_ones_and_none_is_refused() {
+    async fn excess_scans_get_narrow_windows() {
         let channels = Channels::new();
         let mut scans: Vec<_> =
             (0..WIDE_WINDOWS_MAX + 10).map(|_| channels.scan_channel(NodeId(1), "127.0.0.1:1")).collect();

@@ -19,7 +19,7 @@ use super::view::CatalogView;
 const INTERVALS_MAX: usize = 20_000;
 /// The same for intervals below a second, which were most likely meant in another unit.
 const SUBSECOND_INTERVALS_MAX: usize = 1000;
-/// New chunks in a small cluster. A chunk with staged rows takes some 13 KB, so these are 430 MB.
+/// New chunks in a small cluster. A chunk with write intents takes some 13 KB, so these are 430 MB.
 const CHUNKS_MAX: usize = 32_768;
 /// New chunks for each shard of a larger cluster: ten years of weeks in the default four slots.
 const SHARD_CHUNKS_MAX: usize = 2048;
@@ -37,7 +37,7 @@ pub(super) struct NewCells {
     starts: HashSet<TimeUs>,
     /// Rows that were written to the table since its first new chunk.
     pub row_count: usize,
-    /// Whether further cells were refused.
+    /// Whether further cells were rejected.
     pub has_overflowed: bool,
 }
 

@@ -1,5 +1,5 @@
-//! The core of a transaction's coordinator. It knows the stages of each chunk, the decision holder, and the lower bound
-//! of the commit timestamp. No I/O, clock or randomness: the runner in `transaction` sends the messages.
+//! The core of the two-phase commit coordinator. It tracks each chunk's write intents, the commit record's chunk, and
+//! the commit timestamp's lower bound. No I/O, clock or randomness: `transaction` sends the messages.
 
 use std::collections::BTreeMap;
 
@@ -7,37 +7,37 @@ use meridian_proto::{ChunkId, Ts};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coordinator {
-    /// Pieces sent to each participant.
+    /// Write batches sent to each participant.
     pieces: BTreeMap<ChunkId, u32>,
-    /// The decision holder: the first participant (R11).
+    /// The commit record's chunk: the first participant (R11).
     holder: Option<ChunkId>,
     /// Lower bound of the commit timestamp: the greatest of the transaction's snapshots and the `max_read` of every
-    /// acknowledged stage (R4).
+    /// acknowledged write intent (R4).
     floor: Ts,
     /// Commit timestamp of a transaction that was committed in one phase.
     one_phase: Option<Ts>,
-    /// Stages that were sent and are neither acknowledged nor refused.
+    /// Write intents that were sent and are neither acknowledged nor rejected.
     unacknowledged: usize,
-    /// Stages per chunk that were refused and are surely not staged.
+    /// Write intents per chunk that were rejected and surely do not exist.
     refused: BTreeMap<ChunkId, u32>,
 }
 
-/// How a piece of rows is sent.
+/// How a write batch is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece {
     pub chunk: ChunkId,
     pub number: u32,
-    /// The decision holder, or `None` to commit at once.
+    /// The commit record's chunk, or `None` to commit at once.
     pub holder: Option<ChunkId>,
 }
 
-/// The request that ends the transaction at its decision holder.
+/// The request that ends the transaction at its commit record's chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decide {
     pub holder: ChunkId,
     pub floor: Ts,
     pub participants: Vec<ChunkId>,
-    /// Pieces that the holder must have staged before it may commit.
+    /// Write batches that the commit record's chunk must have before it may commit.
     pub pieces: u32,
 }
 
@@ -62,9 +62,9 @@ impl Coordinator {
         !self.pieces.is_empty() || self.one_phase.is_some()
     }
 
-    /// The next piece for `chunk`, staged.
+    /// The next write batch for `chunk`, as a write intent.
     pub fn stage(&mut self, chunk: ChunkId) -> Piece {
-        assert!(self.one_phase.is_none(), "a transaction that went in one phase is over");
+        assert!(self.one_phase.is_none(), "no write follows a one-phase commit");
         let holder = *self.holder.get_or_insert(chunk);
         let pieces = self.pieces.entry(chunk).or_default();
         let number = *pieces;
@@ -73,59 +73,59 @@ impl Coordinator {
         Piece { chunk, number, holder: Some(holder) }
     }
 
-    /// The only piece of a transaction, committed in one phase. After other pieces it is staged.
+    /// The only write batch of a transaction, committed in one phase. After other batches it is a write intent.
     pub fn only(&mut self, chunk: ChunkId) -> Piece {
         if self.has_writes() { self.stage(chunk) } else { Piece { chunk, number: 0, holder: None } }
     }
 
-    /// Notes that a stage was acknowledged.
+    /// Notes that a write intent was acknowledged.
     pub fn staged(&mut self, max_read: Ts) {
         self.unacknowledged -= 1;
         // R4: the commit timestamp lies above every snapshot that was read at a participant.
         self.floor = self.floor.max(max_read);
     }
 
-    /// Notes that a stage was refused and surely does not exist.
+    /// Notes that a write intent was rejected and surely does not exist.
     pub fn refused(&mut self, chunk: ChunkId) {
         self.unacknowledged -= 1;
         *self.refused.entry(chunk).or_default() += 1;
     }
 
-    /// Whether every stage is acknowledged or refused.
+    /// Whether every write intent is acknowledged or rejected.
     #[must_use]
     pub fn is_known(&self) -> bool {
         self.unacknowledged == 0
     }
 
-    /// Number of the pieces that were sent to a chunk.
+    /// Number of write batches that were sent to a chunk.
     #[must_use]
     pub fn pieces_of(&self, chunk: ChunkId) -> u32 {
         self.pieces.get(&chunk).copied().unwrap_or(0)
     }
 
-    /// Whether a chunk has got a piece that it has not refused.
+    /// Whether a chunk has a write batch that it has not rejected.
     #[must_use]
     pub fn has_stage(&self, chunk: ChunkId) -> bool {
         self.pieces.get(&chunk) != self.refused.get(&chunk)
     }
 
-    /// The chunk of the transaction's only piece, if that is not answered yet.
+    /// The chunk of the transaction's only write batch, if that is not answered yet.
     #[must_use]
     pub fn lone_stage(&self) -> Option<ChunkId> {
         self.holder.filter(|_| self.unacknowledged == 1 && self.pieces.values().sum::<u32>() == 1)
     }
 
-    /// Chunks with stages.
+    /// Chunks with write intents.
     pub fn participants(&self) -> impl Iterator<Item = ChunkId> + '_ {
         self.pieces.keys().copied()
     }
 
-    /// Notes that the only piece was committed.
+    /// Notes that the only write batch was committed.
     pub fn committed_at_once(&mut self, commit: Ts) {
         self.one_phase = Some(commit);
     }
 
-    /// The request for a commit. Every stage must have been acknowledged or refused.
+    /// The request for a commit. Every write intent must have been acknowledged or rejected.
     #[must_use]
     pub fn end(&self) -> End {
         self.end_with(0)
@@ -138,17 +138,17 @@ impl Coordinator {
             (Some(commit), _) => End::Committed(commit),
             (None, None) => End::Nothing,
             (None, Some(holder)) => {
-                // R4: a commit timestamp before the last stage's max_read could lie below a snapshot already served.
-                assert_eq!(self.unacknowledged, unsent, "deciding before the last stage is acknowledged");
+                // R4: a commit timestamp before the last intent's max_read could lie below a snapshot already served.
+                assert_eq!(self.unacknowledged, unsent, "deciding before the last write intent is acknowledged");
                 let mut decide = self.decide(holder);
-                // A chunk that refused all its pieces has no stage, and cannot log a commit.
+                // A chunk that rejected all its batches has no write intent, and cannot log a commit.
                 decide.participants.retain(|chunk| *chunk == holder || self.has_stage(*chunk));
                 End::Decide(decide)
             }
         }
     }
 
-    /// The request for an abort; `None` when nothing is staged.
+    /// The request for an abort; `None` without write intents.
     #[must_use]
     pub fn abort(&self) -> Option<Decide> {
         self.holder.map(|holder| self.decide(holder))
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_piece_of_one_chunk_is_committed_at_once() {
+    fn a_single_write_batch_commits_in_one_phase() {
         let mut coordinator = Coordinator::default();
         assert_eq!(coordinator.only(ChunkId(7)), Piece { chunk: ChunkId(7), number: 0, holder: None });
         coordinator.committed_at_once(Ts(9));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_participant_decides_above_every_read_of_a_participant() {
+    fn commit_timestamp_exceeds_all_participants_reads() {
         let mut coordinator = Coordinator::default();
         coordinator.note_snapshot(Ts(50));
         assert_eq!(coordinator.stage(ChunkId(7)).holder, Some(ChunkId(7)));
@@ -195,8 +195,8 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "deciding before the last stage is acknowledged")]
-    fn a_decision_before_the_last_stage_is_a_broken_promise() {
+    #[should_panic(expected = "deciding before the last write intent is acknowledged")]
+    fn commit_with_unacknowledged_intents_panics() {
         let mut coordinator = Coordinator::default();
         coordinator.stage(ChunkId(7));
         let _ = coordinator.end();

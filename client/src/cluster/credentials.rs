@@ -1,5 +1,5 @@
-//! Mutual TLS between nodes: a folder with the authority's certificate, an own certificate and its key. New connections
-//! use files that were replaced.
+//! Mutual TLS between nodes: a directory with the authority's certificate, an own certificate and its key. New
+//! connections use files that were replaced.
 
 use std::fmt::Display;
 use std::io;
@@ -19,7 +19,7 @@ use super::reloaded::Reloaded;
 use super::subject::{Holder, Subject};
 use super::watched::{Verifier, Watch, Watched};
 
-/// The PEM files of one holder.
+/// The PEM files of one subject.
 #[derive(Clone, Debug)]
 pub struct CertificateFiles {
     pub authority: PathBuf,
@@ -95,7 +95,7 @@ impl Credentials {
             let reason = error.to_string();
             let before = self.failure.lock().unwrap_or_else(PoisonError::into_inner).replace(reason.clone());
             if before != Some(reason) {
-                warn!(address, %error, "no TLS with this node");
+                warn!(address, %error, "TLS handshake with node failed");
             }
         })
     }
@@ -126,7 +126,7 @@ impl Credentials {
     }
 }
 
-/// The holder of the verified certificate of a connection's other end.
+/// The subject of the verified certificate of a connection's other end.
 pub fn peer_of(connection: &CommonState) -> io::Result<Subject> {
     let certificate = connection.peer_certificates().and_then(<[_]>::first);
     certificate.and_then(|first| Subject::of(first)).ok_or_else(|| io::Error::other("no certificate names the peer"))
@@ -137,7 +137,7 @@ fn load(files: &CertificateFiles) -> Result<Loaded, String> {
     let subject = Subject::of(&chain[0]).ok_or_else(|| unusable(&files.certificate, "it has no common name"))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = read_authority(&files.authority)?.build().map_err(|error| unusable(&files.authority, error))?;
-    // Other nodes would refuse the certificate too, but the reason would only be in their logs.
+    // Other nodes would reject the certificate too, but the reason would only be in their logs.
     let verified = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
     verified.map_err(|error| unusable(&files.certificate, error))?;
     let versions = [&rustls::version::TLS13];

@@ -51,7 +51,7 @@ impl SendError {
     }
 
     pub(super) fn of_status(status: Status) -> Self {
-        // A refusal with details comes from the node itself: it applied nothing, or says that it does not know.
+        // A rejection with details comes from the node itself: it applied nothing, or says that it does not know.
         let answered = !status.details().is_empty();
         let sent = !answered && !never_connected(&status);
         Self { refusal: Refusal::from_status(status), sent }
@@ -104,7 +104,7 @@ impl Cluster {
         })
     }
 
-    /// Refused unless the node finds the objects in its tier (R39).
+    /// Rejected unless the node finds the objects in its tier (R39).
     pub fn find_objects(
         &self,
         node: NodeId,
@@ -220,7 +220,7 @@ impl Cluster {
         })
     }
 
-    /// Removes the rows that a transaction has staged in a chunk since a savepoint.
+    /// Removes the write intents that a transaction has made in a chunk since a savepoint.
     pub fn undo(
         &self,
         node: NodeId,
@@ -379,7 +379,7 @@ impl Cluster {
         }
     }
 
-    /// Like [`Self::in_time`] for a node in this process. Its refusals always come from the node itself.
+    /// Like [`Self::in_time`] for a node in this process. Its rejections always come from the node itself.
     async fn in_time_here<T>(
         &self,
         node: NodeId,
@@ -420,7 +420,7 @@ impl Cluster {
         }
     }
 
-    /// Adds the node's name to the refusal: a connection error does not say which node it belongs to.
+    /// Adds the node's name to the rejection: a connection error does not say which node it belongs to.
     fn error_of(&self, node: NodeId, status: Status) -> SendError {
         let answered = !status.details().is_empty();
         let error = SendError::of_status(status);

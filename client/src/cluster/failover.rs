@@ -8,8 +8,8 @@ use super::data::{SendError, is_dead};
 use super::view::CatalogView;
 
 impl Cluster {
-    /// Runs a call to `node` as the primary of `chunk`. If the node is lost and another replica takes over, the refusal
-    /// is one after which the caller looks up its route again.
+    /// Runs a call to `node` as the primary of `chunk`. If the node is lost and another replica takes over, the
+    /// rejection is one after which the caller looks up its route again.
     pub async fn at_primary<T>(
         &self,
         node: NodeId,

@@ -15,13 +15,13 @@ use tokio::sync::{Notify, watch};
 use super::coordinator::Piece;
 use super::local::{Fragment, PointRead};
 
-/// Longest time for which a change waits for its transaction's commit. A new primary would refuse it meanwhile.
+/// Longest time for which a change waits for its transaction's commit. A new primary would reject it meanwhile.
 const LINGER: Duration = Duration::from_millis(100);
 /// Changes and bytes that a transaction buffers. Each of its reads compares them all, and one call must hold them.
 const CHANGES_MAX: usize = 32;
 const BYTES_MAX: usize = 256 << 10;
 
-/// The late pieces of a gateway's transactions, as far as they are not known to be stored.
+/// The buffered changes of a gateway's transactions, as far as they are not known to be stored.
 #[derive(Default)]
 pub(super) struct LatePieces(Mutex<HashMap<TransactionId, Vec<Arc<LatePiece>>>>);
 
@@ -45,7 +45,7 @@ pub(super) struct ChangedRow {
     pub new: RecordBatch,
 }
 
-/// The right to send a late piece. If it is dropped without an answer, the piece counts as lost.
+/// The right to send a buffered change. If it is dropped without an answer, the change counts as lost.
 pub(super) struct Sending(Arc<LatePiece>);
 
 impl ChangedRow {
@@ -135,12 +135,12 @@ impl LatePieces {
         self.wait_for(id, needed).await.map(|()| None)
     }
 
-    /// Has all pieces of a transaction sent now.
+    /// Sends all buffered changes of a transaction now.
     pub fn hurry(&self, id: TransactionId) {
         self.of(id).iter().for_each(|piece| piece.due.notify_one());
     }
 
-    /// Waits until a transaction's pieces in some chunks are stored.
+    /// Waits until a transaction's changes in some chunks are stored.
     pub async fn wait(&self, id: TransactionId, is_needed: impl Fn(ChunkId) -> bool) -> Result<(), Refusal> {
         let mut needed = self.of(id);
         needed.retain(|late| is_needed(late.piece.chunk));
@@ -170,7 +170,7 @@ impl LatePieces {
         self.of(id).iter().any(|piece| *piece.is_stored.borrow() == Some(false))
     }
 
-    /// Takes back the pieces that are not on their way.
+    /// Takes back the changes that are not on their way.
     pub fn withdraw(&self, id: TransactionId) -> Vec<(Piece, wire::WriteRequest)> {
         let mut withdrawn = Vec::new();
         if let Some(own) = self.lock().get_mut(&id) {
@@ -204,9 +204,9 @@ impl LatePiece {
 }
 
 impl Sending {
-    /// Waits until the piece is due, and returns it; `None` if it was withdrawn.
+    /// Waits until the change is due, and returns it; `None` if it was withdrawn.
     pub async fn due(&self) -> Option<wire::WriteRequest> {
-        // The end of the wait makes the piece due, too.
+        // The end of the wait makes the change due, too.
         let _ = tokio::time::timeout(LINGER, self.0.due.notified()).await;
         self.0.request().take()
     }
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_piece_that_nobody_asks_for_is_due_after_its_time() {
+    async fn a_buffered_change_is_due_after_the_linger_time() {
         let (late, started) = (LatePieces::default(), tokio::time::Instant::now());
         let sending = add(&late, 1);
         tokio::time::timeout(Duration::from_secs(60), sending.due()).await.unwrap().unwrap();
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_waits_for_the_piece_of_its_chunk_and_fails_with_it() {
+    async fn a_read_waits_for_buffered_changes_and_fails_with_them() {
         let late = LatePieces::default();
         let [kept, lost] = [1, 2].map(|chunk| add(&late, chunk));
         let read = |chunk| late.wait(ID, move |of| of == ChunkId(chunk)).now_or_never().map(|read| read.is_ok());

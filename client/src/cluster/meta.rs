@@ -124,8 +124,8 @@ impl MetaClient {
     /// applies a repeated proposal once.
     ///
     /// # Errors
-    /// The catalog's refusal; without an answer in time `Unavailable` when no member can have taken the proposal, else
-    /// `OutcomeUnknown` (R25).
+    /// The catalog's rejection; without an answer in time `Unavailable` when no member can have taken the proposal,
+    /// else `OutcomeUnknown` (R25).
     pub fn propose(
         &self,
         command: Command,
@@ -152,8 +152,8 @@ impl MetaClient {
                 })
                 .await
                 .map_err(|error| match error.refusal {
-                    // An earlier leader may have taken the proposal, even if the current leader refuses it because
-                    // its disk is full.
+                    // An earlier leader may have taken the proposal, even if the current leader rejects it because its
+                    // disk is full.
                     Refusal::Unavailable(reason) | Refusal::DiskFull(reason) if error.sent => {
                         Refusal::OutcomeUnknown(reason)
                     }
@@ -187,7 +187,7 @@ impl MetaClient {
         self.place(PlacementCommand::Propose { node, proposals }, deadline).await
     }
 
-    /// Takes a damaged copy out of the in-sync set, so that it is copied again.
+    /// Takes a damaged replica out of the in-sync set, so that it is copied again.
     pub async fn discard_copy(
         &self,
         chunk: ChunkId,
@@ -218,7 +218,7 @@ impl MetaClient {
         }
         match tokio::time::timeout_at(deadline, receiver).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(Refusal::Unavailable("the timestamp call was given up".to_owned())),
+            Ok(Err(_)) => Err(Refusal::Unavailable("the timestamp request was canceled".to_owned())),
             Err(_) => Err(Refusal::Unavailable("no timestamp from the meta group in time".to_owned())),
         }
     }
@@ -268,7 +268,7 @@ impl MetaClient {
         }
     }
 
-    /// The mark of the state at `time` (R33).
+    /// The time index entry of the state at `time` (R33).
     pub fn mark_at(&self, time: TimeUs, deadline: Instant) -> BoxFuture<'_, Result<Result<TimeMark, NoMark>, Refusal>> {
         Box::pin(async move {
             let wire::PastResponse { mark, earlier, later, .. } =
@@ -325,7 +325,7 @@ impl MetaClient {
         })
     }
 
-    /// The history of the confirmed catalog, with its era at `version`.
+    /// The history of the confirmed catalog, with its timeline segment at `version`.
     pub fn lineage(
         &self,
         version: CatalogVersion,

@@ -1,5 +1,5 @@
-//! The open transactions of one gateway. They tell which sequences are settled everywhere (R10), and which decision
-//! holders must hear that the gateway is alive (R13).
+//! The open transactions of one gateway. They tell which sequences are resolved everywhere (R10), and which commit
+//! records' chunks must hear that the gateway is alive (R13).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -26,13 +26,13 @@ struct Inner {
 #[derive(Clone, Debug)]
 struct Entry {
     since: Instant,
-    /// The decision holder, until it has decided.
+    /// The commit record's chunk, until it has decided.
     holder: Option<ChunkId>,
     /// Chunks in which the transaction holds locks.
     locks: BTreeSet<ChunkId>,
 }
 
-/// Every sequence below `low_water` is settled, except those in `open`.
+/// Every sequence below `low_water` is resolved, except those in `open`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marks {
     pub low_water: u64,
@@ -67,7 +67,7 @@ impl OpenTransactions {
         Marks { low_water: inner.next, open }
     }
 
-    /// Notes that the transaction has a stage, whose end `holder` decides.
+    /// Notes that the transaction has a write intent, and which chunk gets its commit record.
     pub fn note_holder(&self, sequence: u64, holder: ChunkId) {
         if let Some(entry) = self.lock().by_sequence.get_mut(&sequence) {
             entry.holder = Some(holder);
@@ -81,7 +81,7 @@ impl OpenTransactions {
         }
     }
 
-    /// Stops the renewals: the holder has decided, or will decide without the gateway.
+    /// Stops the renewals: the commit record's chunk has decided, or will decide without the gateway.
     pub fn forget_holder(&self, sequence: u64) {
         if let Some(entry) = self.lock().by_sequence.get_mut(&sequence) {
             entry.holder = None;
@@ -94,7 +94,7 @@ impl OpenTransactions {
         self.lock().by_sequence.remove(&sequence);
     }
 
-    /// Undecided transactions with the chunks that must hear from the gateway: decision holders and chunks with locks.
+    /// Undecided transactions with the chunks that must hear from the gateway: those with commit records or locks.
     pub fn undecided(&self) -> Vec<(u64, ChunkId)> {
         let inner = self.lock();
         let mut found = Vec::new();

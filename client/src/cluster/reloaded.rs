@@ -63,7 +63,7 @@ impl<T> Reloaded<T> {
                     info!(files = ?watched, "read changed files");
                     *value = Arc::new(new);
                 }
-                Err(error) => warn!(%error, "a changed file is not used"),
+                Err(error) => warn!(%error, "could not reload a changed file"),
             }
         }
         Arc::clone(value)

@@ -1,7 +1,7 @@
 //! Seals a table's chunks before a catalog change removes them. Without the seal, a row that is acknowledged after the
 //! check for rows would be lost with its chunk (R17).
 //!
-//! A seal holds for the chunk's epoch. The change names the epochs, and the catalog refuses it if one of them is no
+//! A seal holds for the chunk's epoch. The change names the epochs, and the catalog rejects it if one of them is no
 //! longer current. So neither the age of the seal nor a crash of its node matters.
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Chunks that are sealed at once and dropped in one entry, well before their nodes end the seals.
 const DROPPED_AT_ONCE: usize = 128;
-/// Longest wait for these chunks. Their staged rows must be aborted first.
+/// Longest wait for these chunks. Their write intents must be aborted first.
 const DROP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of sealing a table.
@@ -69,7 +69,7 @@ impl Cluster {
         Ok(Sealed::Empty(sealed))
     }
 
-    /// Drops those of the chunks that have no rows. Other transactions may have written to some of them.
+    /// Drops the empty ones among the chunks. Other transactions may have written to some of them.
     pub(super) async fn drop_empty_chunks(&self, chunks: &[ChunkId]) -> Result<(), Refusal> {
         for group in chunks.chunks(DROPPED_AT_ONCE) {
             let (mut pending, deadline) = (group.to_vec(), Instant::now() + DROP_TIMEOUT);
@@ -139,7 +139,7 @@ impl Cluster {
             let reopen = |(chunk, epoch)| Command::ReopenChunk { chunk, epoch };
             let command = Command::Batch(sealed.into_iter().map(reopen).collect());
             if let Err(error) = meta.propose(command, Instant::now() + REOPEN_TIMEOUT).await {
-                warn!(%error, "sealed chunks not opened again; their nodes will ask for it");
+                warn!(%error, "could not unseal chunks; their data nodes will retry");
             }
         });
     }

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_null_time_is_refused() {
+    fn a_null_time_is_rejected() {
         let table = table(vec![]);
         let refusal = split(&table, &batch(vec![None], vec!["a"], &table)).unwrap_err();
         assert_eq!(refusal.sqlstate(), "23502");

@@ -1,4 +1,4 @@
-//! The holder of a certificate, and the calls between nodes that the holder may make.
+//! The subject of a certificate, and the calls between nodes that the subject may make.
 //!
 //! ```text
 //! O = name of the cluster, OU = all | access | data | client, CN = name of the node or of the SQL role
@@ -86,7 +86,7 @@ impl Subject {
         self.check(is_allowed, format_args!("call {call}"))
     }
 
-    /// Checks that the holder joins or starts a node of its own role.
+    /// Checks that the subject joins or starts a node of its own role.
     pub fn check_role(&self, role: NodeRole) -> Result<(), Refusal> {
         self.check(self.holder.may_be(role), format_args!("act as a node of another role"))
     }

@@ -1,6 +1,5 @@
-//! Runs transactions over the data nodes. Pieces of rows are sent with bounded concurrency and repeated under the same
-//! identity, so that each is applied once (R10). Then the holder is asked for the decision (R11), and the participants
-//! are told.
+//! Runs transactions over the data nodes. Write batches are sent with bounded concurrency and retried under the same
+//! identity, so that each is applied once (R10). Then the commit record is written (R11), and the intents are resolved.
 
 mod allocation;
 
@@ -53,13 +52,12 @@ use super::split::Parts;
 use super::view::CatalogView;
 use super::{Cluster, late};
 
-/// Longest time for which a piece or a decision is repeated before the client gets an error.
+/// Longest time for which a write batch or a commit is retried before the client gets an error.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Longest time for which a holder is asked to abort, or a participant is told of a decision. After that the
-/// participant asks the holder.
+/// Longest time for which an abort or the resolution of an intent is retried. After that the participant looks up the
+/// commit record itself.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Interval at which holders hear that the gateway of their open transactions is alive. After three missed renewals
-/// they abort.
+/// Interval at which open transactions are renewed at their commit records' chunks, which abort after three misses.
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// Longest time for which a participant that does not answer delays the release of the transaction's locks.
 const UNLOCK_AFTER: Duration = Duration::from_secs(3);
@@ -67,18 +65,18 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(10);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Limit for a transaction's rows in flight, in KiB. 32 MiB are two decoded COPY batches of a wide table.
 const IN_FLIGHT_KIB: usize = 32 << 10;
-/// Limit for a transaction's pieces in flight. A statement with one piece for each of thousands of chunks would fill
-/// the queues of their shards.
+/// Limit for a transaction's write batches in flight. A statement with one batch for each of thousands of chunks would
+/// fill the queues of their shards.
 const PIECES_MAX: usize = 128;
 
-/// The end of a piece: its chunk, and the chunk's `max_read` or the refusal.
+/// The result of a write batch: its chunk, and the chunk's `max_read` or the rejection.
 type Staged = (ChunkId, Result<Ts, Refusal>);
 
 /// The transactions of one gateway. Cheap to clone.
 #[derive(Clone)]
 pub struct Transactions {
     inner: Arc<Inner>,
-    /// The database of snapshots and workspaces; `None` for the whole cluster.
+    /// The database of snapshots and pending DDL; `None` for the whole cluster.
     scope: Option<DatabaseId>,
 }
 
@@ -125,7 +123,7 @@ pub struct Transaction {
     core: Coordinator,
     pieces: JoinSet<Vec<Staged>>,
     in_flight: Arc<Semaphore>,
-    /// Whether a piece was sent after its statement was answered.
+    /// Whether a write batch was sent after its statement was answered.
     has_late: bool,
     /// The last write batches, which the commit sends.
     unsent: Vec<bundles::EncodedWrite>,
@@ -133,16 +131,16 @@ pub struct Transaction {
     locked_by_read: Option<(ChunkId, u64, Ts)>,
     /// The transaction's place among the running commits of its table, behind which others form a group.
     commit_slot: Option<OwnedSemaphorePermit>,
-    /// The first refusal of a piece. After it the transaction can only be aborted.
+    /// The first rejection of a write batch. After it the transaction can only be aborted.
     failed: Option<Refusal>,
-    /// The decision holder that gets renewals, until it has decided.
+    /// The commit record's chunk, which gets renewals until it has decided.
     holder: Option<ChunkId>,
-    /// The newest command that has staged a piece.
+    /// The newest command that has sent a write intent.
     last_command: Option<CommandId>,
     held: locks::Held,
     /// The cells for which the transaction has created chunks.
     new_cells: BTreeMap<TableId, NewCells>,
-    /// Whether a request for the commit may have reached the holder.
+    /// Whether a request for the commit may have reached the commit record's chunk.
     may_be_committed: bool,
     /// Whether every write is rejected.
     is_on_standby: bool,
@@ -205,7 +203,7 @@ impl Transactions {
     }
 }
 
-/// Tells the holders of undecided transactions that the gateway is alive, until it shuts down (R13).
+/// Renews undecided transactions at their commit records' chunks, until the gateway shuts down (R13).
 async fn renew(inner: Weak<Inner>) {
     let mut deadline = Instant::now() + RENEW_EVERY;
     loop {
@@ -226,7 +224,7 @@ async fn renew(inner: Weak<Inner>) {
             by_node.into_iter().map(|(node, transactions)| inner.cluster.renew(node, transactions, deadline));
         for renewed in join_all(renewals).await {
             if let Err(error) = renewed {
-                debug!(error = %error.refusal, "open transactions not renewed");
+                debug!(error = %error.refusal, "could not renew open transactions");
             }
         }
     }
@@ -237,7 +235,7 @@ impl Inner {
         self.open.settle(id.sequence.0);
     }
 
-    /// Ends a transaction that has nothing staged.
+    /// Ends a transaction that has no write intents.
     fn close(self: &Arc<Self>, id: TransactionId, held: locks::Held) {
         self.settle(id);
         locks::unlock(self, id, Some(held));
@@ -255,10 +253,10 @@ impl Transaction {
         self.core.has_writes()
     }
 
-    /// Stages rows of `table` (all columns, in table order) and waits until they are durable.
+    /// Writes intents for rows of `table` (all columns, in table order) and waits until they are durable.
     ///
     /// # Errors
-    /// The first refusal. After it the transaction can only be aborted.
+    /// The first rejection. After it the transaction can only be aborted.
     pub async fn insert(
         &mut self,
         table: &Arc<Table>,
@@ -270,8 +268,8 @@ impl Transaction {
         Ok(rows)
     }
 
-    /// Sends rows to be staged. This waits only while too many rows are in flight; [`Self::settle`] waits until they
-    /// are durable.
+    /// Sends rows as write intents. This waits only while too many rows are in flight; [`Self::settle`] waits until
+    /// they are durable.
     pub async fn send(
         &mut self,
         table: &Arc<Table>,
@@ -329,7 +327,7 @@ impl Transaction {
         }
     }
 
-    /// Aborts and waits for the holder's answer while its node is up. The rest is done in the background.
+    /// Aborts, and waits for the commit record's chunk while its node is up. The rest is done in the background.
     pub async fn abort(mut self) {
         self.pieces.abort_all();
         while self.pieces.join_next().await.is_some() {}
@@ -347,7 +345,7 @@ impl Transaction {
         }
     }
 
-    /// Tells the participants the decision in the background. If only the holder has rows, the locks are released now.
+    /// Resolves the intents in the background. If only the commit record's chunk has rows, the locks are released now.
     async fn hand_on(&self, decide: Decide, commit: Ts, held: locks::Held) {
         if decide.participants == [decide.holder] {
             self.inner.settle(self.id);
@@ -360,7 +358,7 @@ impl Transaction {
         tokio::spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held));
     }
 
-    /// Ends a transaction without stages. The client's next statement finds the locks released.
+    /// Ends a transaction without write intents. The client's next statement finds the locks released.
     async fn finish(&mut self) {
         self.ended = true;
         self.inner.settle(self.id);
@@ -413,7 +411,7 @@ impl Transaction {
         }
     }
 
-    /// Fails if the holder has aborted the transaction (R13). A holder that does not answer proves nothing.
+    /// Fails if the commit record's chunk has aborted the transaction (R13). A missing answer proves nothing.
     pub async fn check_not_aborted(&self) -> Result<(), Refusal> {
         let view = self.inner.cluster.catalog.current();
         let Some(Ok(to)) = self.holder.map(|holder| route(&view, holder)) else { return Ok(()) };
@@ -426,13 +424,13 @@ impl Transaction {
         };
         match self.inner.cluster.outcome(to.node, request, Instant::now() + RENEW_EVERY).await {
             Ok(answer) if answer.state() == wire::OutcomeState::Aborted => {
-                Err(Refusal::Aborted("by its decision holder".to_owned()))
+                Err(Refusal::Aborted("by its commit record's chunk".to_owned()))
             }
             _ => Ok(()),
         }
     }
 
-    /// Rolls back to the state before a command: removes the rows staged since, and clears a refusal since then.
+    /// Rolls back to the state before a command: removes later write intents, and clears a later rejection.
     ///
     /// # Errors
     /// After an error the transaction can only be aborted.
@@ -450,7 +448,7 @@ impl Transaction {
             return Err(self.failed.insert(late::lost()).clone());
         }
         if !self.core.is_known() || matches!(self.failed, Some(Refusal::Aborted(_))) {
-            return Err(self.failed.clone().unwrap_or_else(|| Refusal::Aborted("a stage may be lost".to_owned())));
+            return Err(self.failed.clone().unwrap_or_else(|| Refusal::Aborted("an intent may be lost".to_owned())));
         }
         self.failed = None;
         if self.last_command.is_none_or(|last| last < from) {
@@ -478,7 +476,7 @@ impl Drop for Transaction {
             (Some(decide), Ok(runtime)) => {
                 runtime.spawn(abort_all(Arc::clone(&self.inner), self.id, decide, held, self.may_be_committed));
             }
-            // Without a runtime nothing can be sent. The stages stay undecided until their holder aborts them.
+            // Without a runtime nothing can be sent. The intents stay until the commit record's chunk aborts them.
             (Some(_), Err(_)) => {}
             (None, _) => self.inner.close(self.id, held),
         }
@@ -528,7 +526,7 @@ impl Inner {
         }
     }
 
-    /// Sends a piece until it is applied. All attempts carry the same identity, so it is applied once (R10).
+    /// Sends a write batch until it is applied. All attempts carry the same identity, so it is applied once (R10).
     async fn send_piece(&self, piece: Piece, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal> {
         self.send_piece_with(Patience::statement(), piece, request).await
     }
@@ -547,14 +545,14 @@ impl Inner {
         };
         let result = self.until(piece.chunk, patience, attempt).await;
         result.map_err(|error| match piece.holder {
-            // R25: a piece in one phase may have been applied.
+            // R25: a one-phase commit may have been applied.
             None if error.sent => Refusal::OutcomeUnknown(error.refusal.to_string()),
-            // A stage without a decision is never applied.
+            // A write intent without a decision is never applied.
             _ => error.refusal,
         })
     }
 
-    /// Asks the holder for its decision: the commit timestamp, or 0 if it has aborted.
+    /// Asks the commit record's chunk for its decision: the commit timestamp, or 0 if it has aborted.
     async fn decide(
         &self,
         id: TransactionId,
@@ -597,7 +595,7 @@ impl Inner {
         self.until(chunk, Patience::statement(), attempt).await.map(|_| ())
     }
 
-    /// Repeats a call to a chunk's primary while it is refused because of an old route, or its answer is lost. Each
+    /// Repeats a call to a chunk's primary while it is rejected because of an old route, or its answer is lost. Each
     /// attempt uses the newest route. `sent` of the error tells whether any attempt may have been applied.
     async fn until<T, F, Fut>(&self, chunk: ChunkId, patience: Patience, attempt: F) -> Result<T, SendError>
     where
@@ -660,7 +658,7 @@ impl Patience {
         Self { deadline: Instant::now() + RENEW_EVERY, outlasts_nodes: false }
     }
 
-    /// For a call that no client waits for. Stages stay undecided until it succeeds, so it is repeated for longer.
+    /// For a call that no client waits for. Intents stay undecided until it succeeds, so it is retried for longer.
     fn background() -> Self {
         Self { deadline: Instant::now() + RESOLVE_TIMEOUT, outlasts_nodes: true }
     }
@@ -691,7 +689,7 @@ fn route(view: &CatalogView, chunk: ChunkId) -> Result<Route, Refusal> {
     })
 }
 
-/// Whether the node itself refused the piece, so that no other attempt can have staged it.
+/// Whether the node itself rejected the write batch, so that no other attempt can have stored it.
 fn is_surely_not_there(refusal: &Refusal) -> bool {
     matches!(
         refusal,

@@ -1,5 +1,5 @@
-//! Twins: rows that are equal in all columns. A deletion names rows by value, so it takes all twins (R19). A statement
-//! that picks only some of them must write the others again.
+//! Duplicates: rows that are equal in all columns. A tombstone names rows by value, so it hides all duplicates (R19). A
+//! statement that picks only some of them must write the others again.
 
 use std::collections::HashMap;
 
@@ -15,7 +15,7 @@ impl Twins {
         hashes.iter().for_each(|hash| *self.0.entry(*hash).or_default() += 1);
     }
 
-    /// Marks the twins that were not picked. Each row of the statement's snapshot must pass here once.
+    /// Marks the duplicates that were not picked. Each row of the statement's snapshot must pass here once.
     pub fn spared(&mut self, hashes: &[u128]) -> BooleanArray {
         let is_spared = |hash: &u128| match self.0.get_mut(hash) {
             None => false,

@@ -100,7 +100,7 @@ impl Cluster {
     /// Rewrites a chunk. The rewrite continues if the caller stops waiting.
     ///
     /// # Errors
-    /// `Conflict` when the chunk was dropped; else its node's refusal.
+    /// `Conflict` when the chunk was dropped; else its node's rejection.
     pub async fn maintain_chunk(&self, chunk: ChunkId, maintenance: Maintenance) -> Result<Maintained, Refusal> {
         let mut routing = Routing::default();
         // A request whose answer was lost may have been carried out.
@@ -214,7 +214,7 @@ struct Routing {
 }
 
 impl Routing {
-    /// Waits before the next attempt. Returns the refusal if there is to be none.
+    /// Waits before the next attempt. Returns the rejection if there is to be none.
     async fn again(&mut self, refusal: Refusal) -> Result<(), Refusal> {
         let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
         if !refusal.is_routing() || Instant::now() >= deadline {

@@ -155,7 +155,7 @@ impl CatalogView {
         })
     }
 
-    /// The chunks of which a node has a copy, by id.
+    /// The chunks of which a node has a replica, by id.
     pub fn chunks_on(&self, node: NodeId) -> impl Iterator<Item = &Arc<Chunk>> {
         self.copies.range((node, ChunkId(0))..=(node, ChunkId(u64::MAX))).filter_map(|(_, id)| self.chunk(*id))
     }
@@ -258,7 +258,7 @@ impl CatalogView {
         Ok(())
     }
 
-    /// The era that a version of this view's history lies in.
+    /// The timeline segment that a version of this view's history lies in.
     #[must_use]
     pub fn era_at(&self, version: CatalogVersion) -> StartMark {
         era::at(&self.settings, version)
@@ -332,13 +332,13 @@ impl CatalogView {
         self.workspaces.get(&oid)
     }
 
-    /// The workspace that has claimed a table.
+    /// The pending DDL that has fenced a table.
     #[must_use]
     pub fn claimant(&self, table: TableId) -> Option<&Arc<Workspace>> {
         self.workspaces().find(|workspace| workspace.claim(table).is_some())
     }
 
-    /// A table with the columns that data nodes store: those of its claim, if it has one.
+    /// A table with the columns that data nodes store: those of its fence, if it has one.
     #[must_use]
     pub fn stored_table(&self, id: TableId) -> Option<Arc<Table>> {
         let table = self.table(id)?;
@@ -372,7 +372,7 @@ impl CatalogView {
         Some((chunk.primary, self.shard_on(chunk, chunk.primary)?))
     }
 
-    /// The shard on which a node keeps its copy of a chunk.
+    /// The shard on which a node keeps its replica of a chunk.
     #[must_use]
     pub fn shard_on(&self, chunk: &Chunk, node: NodeId) -> Option<ShardId> {
         let shards = self.node(node)?.shards;
@@ -673,7 +673,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_refused_and_a_whole_catalog_is_not() {
+    fn a_gap_is_rejected_and_a_whole_catalog_is_not() {
         let setting = CatalogObject::Setting(Setting { name: "a".to_owned(), value: "1".to_owned() });
         let view = CatalogView::default().apply(&delta(0, 5, vec![setting], vec![])).unwrap();
         assert!(view.apply(&delta(4, 6, vec![], vec![])).is_err());

@@ -1,4 +1,4 @@
-//! Run-end encoding of the texts in a result. Segments are sorted by series, so a tag repeats for thousands of rows.
+//! Run-end encoding of the strings in a result. Segments are sorted by series, so a tag repeats for thousands of rows.
 //! Sending it once saves its copies through the socket, and the client's check of its UTF-8.
 
 use std::ops::Range;
@@ -53,7 +53,7 @@ fn end_of_run(texts: &StringArray, start: usize) -> usize {
     end
 }
 
-/// Texts of one width are equal if their bytes equal themselves, shifted by that width.
+/// Strings of one width are equal if their bytes equal themselves, shifted by that width.
 fn are_equal(texts: &StringArray, rows: Range<usize>) -> bool {
     let (offsets, width) = (&texts.value_offsets()[rows.start..=rows.end], texts.value_length(rows.start));
     let bytes = &texts.value_data()[offsets[0].as_usize()..offsets[rows.len()].as_usize()];

@@ -121,7 +121,7 @@ impl Catalog {
         Ok(group)
     }
 
-    /// Checks that new chunks can have all their copies, or with `force` one.
+    /// Checks that new chunks can have all their replicas, or with `force` one.
     fn check_enough(&self, table: &Table, group: &PlacementGroup, force: bool) -> Result<(), Refusal> {
         let usable = self.data_nodes().filter(|node| stays(group, node) && !group.blocked.contains(&node.id)).count();
         if usable >= usize::from(group.replication_factor) || (force && usable > 0) {
@@ -129,7 +129,7 @@ impl Catalog {
         }
         let message = format!("insufficient number of data nodes for distributed hypertable \"{}\"", table.name);
         let hint =
-            if usable > 0 { "With force => true, chunks get fewer copies." } else { "Attach another data node first." };
+            if usable > 0 { "force => true allows fewer replicas." } else { "Attach another data node first." };
         Err(with_hint(INSUFFICIENT_NUM_DATA_NODES, message, hint))
     }
 

@@ -73,7 +73,7 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    /// Marks chunks as dropped. Those that are gone already are left out of the answer.
+    /// Marks chunks as dropped. Chunks that were dropped before are left out of the answer.
     pub(super) fn drop_chunks(&mut self, table: TableId, chunks: &[ChunkId]) -> Outcome {
         let mut dropped = Vec::with_capacity(chunks.len());
         for id in chunks {
@@ -140,7 +140,7 @@ impl Catalog {
         cells.map(|(_, chunk)| &*self.chunks[chunk])
     }
 
-    /// The cell's table and time range. Refuses a cell that does not fit the table.
+    /// The cell's table and time range. Rejects a cell that does not fit the table.
     fn check_cell(&self, cell: Cell) -> Result<(&Table, TimeRange), Refusal> {
         let Some(table) = self.tables.get(&cell.table) else {
             // The table existed in the writer's view (R2).
@@ -188,7 +188,7 @@ fn preferred_nodes(group: &PlacementGroup, table: &Table, cell: Cell, mixes_part
         let (turn, count) = (interval_number(table, cell) + i128::from(group.id.0), nodes.len() as i128);
         nodes.rotate_left(turn.rem_euclid(count) as usize);
         if mixes_partners && count > 1 {
-            // Each round over the nodes has other backups, so that all nodes share a repair.
+            // Each round over the nodes has other replicas, so that all nodes share a repair.
             nodes[1..].rotate_left(turn.div_euclid(count).rem_euclid(count - 1) as usize);
         }
     }

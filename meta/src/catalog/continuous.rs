@@ -1,4 +1,4 @@
-//! The progress of continuous aggregates. Chunks list their own changes; the catalog notes the loss of whole chunks.
+//! The refresh state of continuous aggregates. Chunks list their changes; the catalog notes the loss of whole chunks.
 
 use meridian_proto::command::Reply;
 use meridian_proto::continuous::Progress;

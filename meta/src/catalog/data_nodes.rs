@@ -1,4 +1,4 @@
-//! Draining, deleting and replacing data nodes. None of them takes a chunk's last copy.
+//! Draining, deleting and replacing data nodes. None of them takes a chunk's last replica.
 
 use meridian_proto::catalog::{Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup, Standing};
 use meridian_proto::placement::NodeChange;
@@ -77,7 +77,7 @@ impl Catalog {
         self.forget_node(id)
     }
 
-    /// Lets a node with an empty folder take a dead one's place. The new id fences the old folder, should it come back.
+    /// Lets a node with an empty directory take a dead one's place. The new id fences the old directory, if it returns.
     pub(super) fn replace_node(&mut self, old: NodeId) -> Result<NodeId, Refusal> {
         let node = self.data_node(old)?.clone();
         if node.state == NodeState::Live {
@@ -89,10 +89,10 @@ impl Catalog {
         if let Some(chunk) = kept.iter().find(|chunk| chunk.in_sync == [old]) {
             let (name, table) = (&node.name, &self.tables[&chunk.table].name);
             let message =
-                format!("data node \"{name}\" already exists, and has the only copy of a chunk of \"{table}\"");
+                format!("data node \"{name}\" already exists, and has the only replica of a chunk of \"{table}\"");
             return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
         }
-        // The other copies may come back soon, as after a power cut.
+        // The other replicas may come back soon, as after a power cut.
         self.check_twins(&node, kept.into_iter()).map_err(|refusal| Refusal::Unavailable(refusal.to_string()))?;
         let restores = restored.iter().filter_map(|chunk| workspace_of(&self.tables[&chunk.table].namespace));
         for oid in restores.collect::<Vec<_>>() {
@@ -127,7 +127,7 @@ impl Catalog {
         self.chunks_on(node).map(|chunk| &**chunk).filter(|chunk| chunk.state == ChunkState::Active)
     }
 
-    /// Checks that each in-sync copy on a node has a twin on a live one.
+    /// Checks that each chunk that is in sync on a node is also in sync on another live node.
     fn check_other_copies(&self, node: &Node) -> Result<(), Refusal> {
         self.check_twins(node, self.active_chunks_on(node.id))
     }
@@ -142,7 +142,7 @@ impl Catalog {
         let Some(chunk) = last else { return Ok(()) };
         let (name, table) = (&node.name, &self.tables[&chunk.table].name);
         let message =
-            format!("insufficient number of data nodes: \"{name}\" has the last copy of a chunk of \"{table}\"");
+            format!("insufficient number of data nodes: \"{name}\" has the last replica of a chunk of \"{table}\"");
         Err(with_hint(
             INSUFFICIENT_NUM_DATA_NODES,
             message,
@@ -150,7 +150,7 @@ impl Catalog {
         ))
     }
 
-    /// Checks that every table has enough nodes without this one. Reference tables make do with fewer copies.
+    /// Checks that every table has enough nodes without this one. Plain tables make do with fewer replicas.
     fn check_spare(&self, node: &Node) -> Result<(), Refusal> {
         for table in self.tables.values() {
             let group = &self.groups[&table.group];

@@ -104,7 +104,7 @@ impl Catalog {
         }
         self.forget_access(id.0);
         self.forget_access(id.public_schema());
-        // No setting is refused when it is removed.
+        // No setting is rejected when it is removed.
         _ = self.set_setting(restoring_setting(id), None);
         self.databases.remove(&id);
         self.changed.insert(CatalogObjectKey::Database(id));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfinished_copy_goes_with_its_workspace() {
+    fn an_unfinished_database_is_dropped_with_its_pending_ddl() {
         let (mut catalog, main) = (Catalog::default(), DatabaseId::MAIN);
         let (name, address) = ("an1".to_owned(), "a:1".to_owned());
         let join = JoinNode { role: NodeRole::Access, name, address, sql_address: None, shards: 0 };

@@ -87,7 +87,7 @@ impl Catalog {
         if chunk_interval_us != last_width {
             past_intervals.extend(end.map(|before| PastInterval { before, chunk_interval_us: last_width }));
         }
-        // A writer that places rows by the old width is refused by its schema version (R18).
+        // A writer that places rows by the old width is rejected by its schema version (R18).
         let mut schema = table.schema.clone();
         schema.version = SchemaVersion(schema.version.0 + 1);
         let kind = TableKind::Hypertable(Hypertable { chunk_interval_us, past_intervals, ..hypertable.clone() });

@@ -1,4 +1,4 @@
-//! Records the history of the catalog, so that a data node can tell it from the history of an older copy (R15).
+//! Records the timeline of the catalog, so that a data node can tell it from the timeline of an older copy (R15).
 
 use meridian_proto::catalog::{CatalogObjectKey, Setting};
 use meridian_proto::command::Command;
@@ -10,8 +10,7 @@ use super::{Answer, Catalog, Proposal};
 pub(super) const ORACLE_UPTO: &str = "oracle.upto";
 
 impl Catalog {
-    /// Applies a proposal of the leader whose process has the mark `leader`. Entries of releases without eras have no
-    /// mark.
+    /// Applies a proposal of the leader whose process has the nonce `leader`. Releases without timelines log no nonce.
     pub fn apply_entry(&mut self, index: u64, proposal: Proposal, leader: StartMark) -> Answer {
         let (before, version) = (self.version, CatalogVersion(index));
         let advanced = match proposal.command {
@@ -36,7 +35,7 @@ impl Catalog {
             self.record(version, Setting { name: ORACLE_UPTO.to_owned(), value: self.oracle_upto.to_string() });
         }
         if self.version == version && self.era_at(version) != leader {
-            // The era includes the entries without a change before it. Another history may have changes there.
+            // The segment includes the entries without a change before it. Another timeline may have changes there.
             self.record(version, era::setting(CatalogVersion(before.0 + 1), leader));
         }
         answer
@@ -76,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_goes_on_has_another_era_after_the_last_shared_change() {
+    fn a_copied_catalog_branches_into_another_timeline() {
         let mut catalog = Catalog::default();
         apply(&mut catalog, 1, 0, set(1));
         apply(&mut catalog, 2, 7, set(2));

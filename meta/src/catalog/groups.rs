@@ -15,7 +15,7 @@ use crate::placement::{Candidate, Placement, Problem, by_node, place};
 /// Prefix of the key of a rotating group. Such a group has one slot, which lists every node; its chunks start on the
 /// nodes in turn.
 const ROTATING: &str = "time";
-/// Prefix of the key of a reference table's group.
+/// Prefix of the key of a plain table's group.
 const REFERENCE: &str = "reference";
 /// The setting that names the rule by which log entries place slots and chunks. Without it they follow [`by_node`].
 const RULE: &str = "meridian.placement";
@@ -41,14 +41,14 @@ impl Catalog {
         self.create_group(format!("{REFERENCE}({table})"), self.reference_factor(), 1)
     }
 
-    /// Copies of reference tables: as many as any hypertable has, since its writes and joins may need them.
-    /// The number is never below a table's minimum of in-sync replicas.
+    /// Replicas of plain tables: as many as any hypertable has, since its writes and joins may need them. The number is
+    /// never below a table's minimum of in-sync replicas.
     pub(super) fn reference_factor(&self) -> u16 {
         let factors = self.groups.values().filter(|group| !is_reference(group)).map(|group| group.replication_factor);
         factors.chain(self.tables.values().map(|table| table.in_sync_min)).fold(self.default_factor(), Ord::max)
     }
 
-    /// Changes the number of copies of each reference table.
+    /// Changes the number of replicas of each plain table.
     pub(super) fn replicate_references(&mut self, factor: impl Fn(u16) -> u16) {
         let differing = self
             .groups
@@ -236,7 +236,7 @@ pub(super) fn is_willing(group: &PlacementGroup, node: &Node) -> bool {
     !(is_barred || node.standing.is_draining || node.standing.is_unavailable || node.standing.is_full)
 }
 
-/// Whether a node can take a new copy now.
+/// Whether a node can take a new replica now.
 pub(super) fn accepts(group: &PlacementGroup, node: &Node) -> bool {
     node.state == NodeState::Live && !node.standing.is_stopping && is_willing(group, node) && group.is_attached(node.id)
 }

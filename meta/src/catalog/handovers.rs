@@ -1,4 +1,4 @@
-//! Handovers (R42). A node gives chunks to their backups. One that stops then leaves their in-sync sets.
+//! Handovers (R42). A node gives chunks to other in-sync replicas. A stopping node then leaves their in-sync sets.
 
 use meridian_proto::catalog::{Node, NodeState, Standing};
 use meridian_proto::placement::{HandOver, Occasion};
@@ -28,7 +28,7 @@ impl Catalog {
                     .filter(|_| catalog.may_succeed(asked, &set, set.primary))
             });
         }
-        // Calls for a last copy are repeated until its node counts as dead, so a quick restart goes unnoticed.
+        // Calls for a last replica are repeated until its node counts as dead, so a quick restart goes unnoticed.
         if node.state == NodeState::Live && !self.chunks_on(node.id).any(|chunk| chunk.in_sync.contains(&node.id)) {
             self.put_node(Node { state: NodeState::Dead, ..node });
         }

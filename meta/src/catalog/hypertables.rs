@@ -1,4 +1,4 @@
-//! Hypertables. An empty reference table becomes one when it gets dimensions.
+//! Hypertables. An empty plain table becomes one when it gets dimensions.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ impl Catalog {
         table.constraints.extend(create.indexes);
         self.admit_constraints(&mut table)?;
 
-        // The command cannot be refused from here on.
+        // The command cannot be rejected from here on.
         self.counters.hypertable += 1;
         let id_given = self.counters.hypertable;
         let hypertable = Hypertable {
@@ -80,8 +80,8 @@ impl Catalog {
         for column in &mut schema.columns {
             column.not_null |= column.id == hypertable.time_column;
         }
-        // A writer with the old definition is refused by its schema version (R18). Until the data nodes know the new
-        // version, the seal refuses it (R17).
+        // A writer with the old definition is rejected by its schema version (R18). Until the data nodes know the new
+        // version, the seal rejects it (R17).
         schema.version = SchemaVersion(schema.version.0 + 1);
         self.drop_chunks_of(table.id);
         // The old group is removed first. Otherwise its slots would count as load of their node when the new slots are

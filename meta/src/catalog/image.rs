@@ -14,7 +14,7 @@ use super::proposals::Answered;
 use super::time_marks::LoggedMark;
 use super::{Catalog, Counters, Outcome};
 
-/// Objects in one piece of a catalog: 8,192 chunks x 60 bytes = 0.5 MB.
+/// Objects in one part of a catalog: 8,192 chunks x 60 bytes = 0.5 MB.
 const PIECE_NOUNS: usize = 8192;
 
 /// Why bytes cannot be read as a catalog.
@@ -40,7 +40,7 @@ struct CatalogMessage {
     marks: Vec<MarkMessage>,
     #[prost(message, repeated, tag = "150")]
     time_marks: Vec<TimeMarkMessage>,
-    /// Absent in images of releases that did not note alterations.
+    /// Absent in snapshots of releases that did not note alterations.
     #[prost(uint64, optional, tag = "151")]
     last_altered: Option<u64>,
     #[prost(uint64, tag = "152")]
@@ -69,7 +69,7 @@ struct AlterationMessage {
     readable_since: Option<u64>,
 }
 
-/// Mark of the last start of a node.
+/// Nonce of the last start of a node.
 #[derive(Clone, PartialEq, Message)]
 struct MarkMessage {
     #[prost(uint64, tag = "1")]
@@ -92,7 +92,7 @@ struct CountersMessage {
     node: u64,
     #[prost(uint64, tag = "6")]
     producer: u64,
-    /// 0 in images of releases without jobs.
+    /// 0 in snapshots of releases without jobs.
     #[prost(uint32, tag = "7")]
     job: u32,
 }
@@ -122,7 +122,7 @@ struct AnswerMessage {
 }
 
 impl Catalog {
-    /// The catalog as short messages: its counters, then one message for each proposer, object, mark and alteration.
+    /// The catalog as short messages: counters, then each proposer, object, nonce, time index entry and alteration.
     pub fn messages(&self) -> impl Iterator<Item = Vec<u8>> + Send + '_ {
         let counters = self.counters;
         let head = CatalogMessage {
@@ -317,7 +317,7 @@ mod tests {
     use crate::catalog::tests::{Lab, create_table};
 
     #[test]
-    fn in_an_image_without_alterations_everything_counts_as_just_altered() {
+    fn a_snapshot_without_alterations_counts_all_as_altered() {
         let mut lab = Lab::new(1);
         lab.ok(create_table("cpu"));
         lab.add_data_node(2);

@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_go_with_their_table_and_their_ids_are_not_given_again() {
+    fn jobs_are_dropped_with_their_table_and_ids_are_not_reused() {
         let mut lab = lab();
         let again = new_job(lab.table("cpu").id);
         lab.refused(

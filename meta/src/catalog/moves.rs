@@ -46,14 +46,14 @@ impl Catalog {
             let reason = if group.blocked.contains(&target.id) { "blocked" } else { target.condition() };
             (OBJECT_NOT_IN_PREREQUISITE_STATE, format!("data node \"{to}\" takes no new chunks: it is {reason}"))
         } else if self.sound_copies(chunk).next().is_none() {
-            (OBJECT_NOT_IN_PREREQUISITE_STATE, format!("chunk {id} has no copy on a live data node"))
+            (OBJECT_NOT_IN_PREREQUISITE_STATE, format!("chunk {id} has no replica on a live data node"))
         } else {
             return Ok(());
         };
         Err(Refusal::catalog(sqlstate, message))
     }
 
-    /// Calls off an operation whose new copy is not in sync yet. Any other one ends by itself.
+    /// Calls off an operation whose new replica is not in sync yet. Any other one ends by itself.
     pub(super) fn cancel_move(&mut self, operation: &str) -> Result<(), Refusal> {
         let named = self.chunks.values().filter(|chunk| chunk.operation.as_deref() == Some(operation));
         let chunks: Vec<Chunk> = named.map(|chunk| Chunk::clone(chunk)).collect();

@@ -32,8 +32,8 @@ impl Catalog {
         }
         let Some(existing) = self.namesake(&join) else { return Ok(self.create_node(join)) };
         // The node may repeat its request because the answer was lost. After its first start, however, its identity is
-        // on its disk and it no longer joins. A node that then joins under the same name has an empty folder, and must
-        // not be taken for the one with the data.
+        // on its disk and it no longer joins. A node that then joins under the same name has an empty directory, and
+        // must not be taken for the one with the data.
         if existing.incarnation != Incarnation(0) {
             let mut message = format!("{} node \"{}\" already exists", existing.role.name(), existing.name);
             if existing.role == NodeRole::Access {
@@ -177,7 +177,7 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    /// Removes a node with its copies. Each of its active chunks must have another in-sync copy.
+    /// Removes a node with its replicas. Each of its active chunks must have another in-sync replica.
     pub(super) fn forget_node(&mut self, id: NodeId) -> Result<(), Refusal> {
         // The node may be lost for good. Then no process can tell the decisions of the dropped chunks that only it
         // had, so they are forgotten.

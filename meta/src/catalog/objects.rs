@@ -115,7 +115,7 @@ impl Catalog {
         let name = sequence_reached(oid);
         let before = self.setting(&name).map(|reached| place(reached.parse().ok()));
         if place(was.next) > place(now.next).max(before.unwrap_or(i128::MIN)) {
-            // No such setting is refused.
+            // No such setting is rejected.
             _ = self.set_setting(name, Some(was.next.map_or_else(|| "end".to_owned(), |next| next.to_string())));
         }
     }
@@ -199,7 +199,7 @@ impl Catalog {
         self.changed.insert(CatalogObjectKey::Object(oid));
         self.forget_access(oid);
         self.forget_bucket(oid);
-        // No setting is refused when it is removed.
+        // No setting is rejected when it is removed.
         _ = self.set_setting(sequence_reached(oid), None);
     }
 

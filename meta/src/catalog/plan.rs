@@ -32,7 +32,7 @@ const UNEVEN_CHUNKS_MAX: usize = 2;
 pub struct Heard {
     /// The ends of the logs of suspects, with the epochs in which they were reported (R27).
     pub log_ends: BTreeMap<(ChunkId, NodeId), (Epoch, LogPosition)>,
-    /// Nodes that have just come back. They get no office for the sake of balance, since they may fail again.
+    /// Nodes that have just come back. They are not promoted for the sake of balance, since they may fail again.
     pub unsteady: BTreeSet<NodeId>,
     /// Damaged replicas. No copy can be made of them.
     pub damaged: BTreeSet<(ChunkId, NodeId)>,
@@ -53,11 +53,11 @@ pub struct Health {
     pub under_replicated: u64,
     /// Chunks without a live primary.
     pub unavailable: u64,
-    /// Number of chunks whose only sound copy is on a node.
+    /// Number of chunks whose only sound replica is on a node.
     pub last_copies: BTreeMap<NodeId, u64>,
 }
 
-/// A chunk whose in-sync copies are not where they should be.
+/// A chunk whose in-sync replicas are not where they should be.
 #[derive(Debug)]
 pub struct Move {
     pub chunk: Arc<Chunk>,
@@ -155,7 +155,7 @@ impl Planner<'_> {
             }
         }
         if slots != group.slots {
-            // Without this, all reference tables of a drained node would go to the same one.
+            // Without this, all plain tables of a drained node would go to the same one.
             self.loads.add(group, &slots);
             self.plan.slots.push((group.id, slots));
         }
@@ -201,7 +201,7 @@ impl Planner<'_> {
         let sound: Vec<NodeId> = self.catalog.sound_copies(chunk).collect();
         self.plan.health.count(&sound, chunk.primary, copies);
         let mut staying = sound.iter().filter(|node| !self.catalog.is_stopping(**node));
-        // The other copies will be gone in a moment.
+        // The other replicas will be gone in a moment.
         if let (Some(last), None, 2..) = (staying.next(), staying.next(), sound.len()) {
             *self.plan.health.last_copies.entry(*last).or_default() += 1;
         }
@@ -252,17 +252,17 @@ impl Planner<'_> {
         fill(&mut target, count, chunk.wanted.iter().chain(&chunk.in_sync).filter(is_kept));
         self.catalog.add_copies(group, &mut target, copies, home);
         self.catalog.add_spare_copies(group, &mut target, copies, chunk.slot);
-        // Without a better node, a copy stays on a draining one, or waits for a lost one.
+        // Without a better node, a replica stays on a draining one, or waits for a lost one.
         fill(&mut target, copies, chunk.in_sync.iter().chain(&chunk.wanted).filter(|node| group.is_attached(**node)));
         if target.len() < copies {
-            // A detached node keeps its copy while its successor is down. Only a forced detach has no successor.
+            // A detached node keeps its replica while its successor is down. Only a forced detach has no successor.
             let attached = self.catalog.data_nodes().filter(|node| group.is_attached(node.id)).count();
             fill(&mut target, copies.min(attached), chunk.in_sync.iter());
         }
         if target.is_empty() { chunk.wanted.clone() } else { target }
     }
 
-    /// Replaces a primary that is dead, suspect or moved away, or else one that has a better backup.
+    /// Replaces a primary that is dead, suspect or moved away, or else one with a better in-sync replica.
     fn plan_primary(&mut self, chunk: &Chunk) {
         let end = |node: &NodeId| match self.heard.log_ends.get(&(chunk.id, *node)) {
             _ if chunk.in_sync.len() == 1 || !chunk.suspects.contains(node) => Some((*node, LogPosition::default())),
@@ -340,7 +340,7 @@ impl Health {
     }
 }
 
-/// Whether a node keeps its slots. A lost node keeps those with one copy, since nothing could replace them.
+/// Whether a node keeps its slots. A lost node keeps those with one replica, since nothing could replace them.
 fn keeps(group: &PlacementGroup, node: &Node) -> bool {
     stays(group, node) && (!node.standing.is_lost || group.replication_factor == 1)
 }

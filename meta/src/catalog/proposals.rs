@@ -50,7 +50,7 @@ impl Proposal {
 /// The field that a leader appends to the proposal in a log entry.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct LeaderMark {
-    /// Mark of the leader's process; 0 in entries of releases without eras.
+    /// Nonce of the leader's process; 0 in entries of releases without timelines.
     #[prost(fixed64, tag = "15")]
     pub mark: u64,
 }

@@ -160,7 +160,7 @@ impl Catalog {
         Some(())
     }
 
-    /// Marks data nodes as dead for good. They stay listed, so that a chunk without another copy is unavailable and
+    /// Marks data nodes as dead for good. They stay listed, so that a chunk without another replica is unavailable and
     /// not empty, and so that nobody presumes its transactions aborted (R14).
     fn give_up(&mut self, nodes: &[NodeId]) -> Result<(), String> {
         for node in nodes {
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_history_goes_on_for_data_nodes_and_ends_for_access_nodes() {
+    fn recovery_keeps_data_nodes_and_expels_access_nodes() {
         let old = Followed::new();
         let (new, seen) = (old.recover(1, &[]), old.view.version());
         assert_eq!((new.era_at(seen), new.era_at(CatalogVersion(seen.0 + 1))), (StartMark(7), StartMark(9)));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_given_up_leaves_its_twins_in_charge_and_its_other_chunks_unavailable() {
+    fn chunks_of_a_given_up_node_fail_over_or_become_unavailable() {
         let mut old = Followed::new();
         let (alone, twice) = (old.add_chunk("alone", 1), old.add_chunk("twice", 3));
         let lost = old.catalog.chunks[&alone].primary;
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_that_does_not_fit_is_refused() {
+    fn an_unsuitable_view_is_rejected() {
         let old = Followed::new();
         let refusal = |view, generation, given_up: &[NodeId]| {
             Catalog::recover(view, (generation, StartMark(9)), given_up, founder()).unwrap_err()

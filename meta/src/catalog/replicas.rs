@@ -15,7 +15,7 @@ impl Catalog {
     pub(super) fn grant_proposals(&mut self, node: NodeId, proposals: &[(ChunkId, Proposal)]) {
         for (chunk, proposal) in proposals.iter().filter(|(_, proposal)| is_set(&proposal.in_sync)) {
             self.change_replicas(*chunk, |catalog, set| {
-                // R42: a follower that has stopped may still look caught up, and writes would wait for it.
+                // R42: a lagging replica that has stopped may still look caught up, and writes would wait for it.
                 let mut proposal = proposal.clone();
                 proposal.in_sync.retain(|other| set.in_sync.contains(other) || !catalog.is_stopping(*other));
                 failover::grant(&set, node, &proposal)
@@ -51,7 +51,7 @@ impl Catalog {
         if chunk.in_sync.contains(&node) && self.sound_copies(chunk).all(|sound| sound == node) {
             return Err(Refusal::catalog(
                 OBJECT_NOT_IN_PREREQUISITE_STATE,
-                format!("chunk {id} has no other copy that is in sync and alive"),
+                format!("chunk {id} has no other live in-sync replica"),
             ));
         }
         self.change_replicas(id, |catalog, set| {
@@ -60,13 +60,13 @@ impl Catalog {
         Ok(())
     }
 
-    /// Takes a node out of all its chunks. Each of them must have another in-sync copy.
+    /// Takes a node out of all its chunks. Each of them must have another in-sync replica.
     pub(super) fn evict_copies(&mut self, node: NodeId) {
         self.change_replicas_on(node, |catalog, mut set| {
             for nodes in [&mut set.in_sync, &mut set.followers, &mut set.suspects, &mut set.wanted] {
                 nodes.retain(|other| *other != node);
             }
-            // A move to the node is called off, so that the source keeps its copy.
+            // A move to the node is called off, so that the source keeps its replica.
             set.wanted = set.in_sync.iter().chain(&set.followers).copied().collect();
             if set.primary == node {
                 set.primary = *set.in_sync.first()?;

@@ -10,7 +10,7 @@ use meridian_proto::{ChunkId, JobId, Refusal, RoleId};
 use super::{Catalog, name_of};
 
 impl Catalog {
-    /// Closes a workspace, unless it holds tables that a later restore can take over.
+    /// Closes pending DDL, unless it holds tables that a later restore can take over.
     pub(super) fn close_or_interrupt(&mut self, mut workspace: Workspace) {
         let resumable = workspace.transfer.as_mut().filter(|transfer| transfer.resumption.is_some());
         match resumable.filter(|_| self.private_tables(workspace.oid).next().is_some()) {
@@ -22,7 +22,7 @@ impl Catalog {
         }
     }
 
-    /// Moves the tables of an equal interrupted restore into the workspace `own`. The restore of a whole cluster
+    /// Moves the tables of an equal interrupted restore into the pending DDL `own`. The restore of a whole cluster
     /// discards all others, since it needs their OIDs.
     pub(super) fn resume_restore(&mut self, own: u32, transfer: &Transfer) {
         let interrupted = self.workspaces.values().filter(|workspace| workspace.is_interrupted_restore());
@@ -39,7 +39,7 @@ impl Catalog {
         }
     }
 
-    /// Whether the workspace has this table from an interrupted restore. A table that differs is removed.
+    /// Whether the pending DDL has this table from an interrupted restore. A table that differs is removed.
     pub(super) fn keep_resumed_table(&mut self, workspace: u32, wanted: &Table) -> bool {
         let resumed = self.tables.get(&wanted.id).filter(|table| workspace_of(&table.namespace) == Some(workspace));
         let Some(resumed) = resumed else { return false };

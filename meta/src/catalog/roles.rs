@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_exists_once_and_goes_when_nothing_depends_on_it() {
+    fn roles_are_unique_and_dropped_only_without_dependents() {
         let mut catalog = Catalog::default();
         catalog.create_role(role("app", &[])).unwrap();
         let id = catalog.roles.keys().next().copied().unwrap();

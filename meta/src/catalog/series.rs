@@ -1,4 +1,4 @@
-//! The series layouts of hypertables. A layout follows its table's definition, and never refuses a change of it.
+//! The series layouts of hypertables. A layout follows its table's definition, and never rejects a change of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -46,7 +46,7 @@ impl Catalog {
     /// Forgets the bucket of a dropped table or schema. Members of 0.2.0 would keep it, and catalogs must agree (R43).
     pub(super) fn forget_bucket(&mut self, oid: u32) {
         if self.cluster_version() >= ClusterVersion::SECOND {
-            // No setting is refused when it is removed.
+            // No setting is rejected when it is removed.
             _ = self.set_setting(bucket_setting(oid), None);
         }
     }
@@ -54,7 +54,7 @@ impl Catalog {
     /// Gives the copy of a table or schema the bucket of its original. Members of 0.2.0 would not (R43).
     pub(super) fn copy_bucket(&mut self, original: u32, copy: u32) {
         if self.cluster_version() >= ClusterVersion::SECOND {
-            // The value of a bucket's setting is never refused.
+            // The value of a bucket's setting is never rejected.
             _ = self.set_setting(bucket_setting(copy), self.settings.get(&bucket_setting(original)).cloned());
         }
     }

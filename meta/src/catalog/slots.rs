@@ -59,7 +59,7 @@ impl Catalog {
         hypertable.past_slots.retain(|past| past.group != group);
         // A last dimension of one cell leaves every row in its slot.
         hypertable.past_slots.iter_mut().for_each(|past| past.cells.resize(hypertable.space.len(), 1));
-        // A writer that places rows by the old slots is refused by its schema version (R18).
+        // A writer that places rows by the old slots is rejected by its schema version (R18).
         let mut schema = table.schema.clone();
         schema.version = SchemaVersion(schema.version.0 + 1);
         self.put_table(Table { schema, kind: TableKind::Hypertable(hypertable), group, ..table.clone() });

@@ -1,4 +1,4 @@
-//! Tables: created as reference tables, dropped with all their chunks.
+//! Tables: created as plain tables, dropped with all their chunks.
 
 use std::collections::BTreeSet;
 

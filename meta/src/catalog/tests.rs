@@ -315,7 +315,7 @@ fn hypertables_with_equal_space_keys_share_a_group() {
 }
 
 #[test]
-fn what_cannot_be_a_hypertable_is_refused_as_timescaledb_does() {
+fn invalid_hypertables_are_rejected_as_in_timescaledb() {
     let mut lab = Lab::new(1);
     lab.ok(create_table("cpu"));
     lab.refused(create_hypertable("mem", &[]), "42P01", "relation \"mem\" does not exist");
@@ -384,7 +384,7 @@ fn integer_times_have_intervals_of_their_own() {
 }
 
 #[test]
-fn a_hypertable_has_no_more_copies_than_nodes() {
+fn a_hypertable_has_no_more_replicas_than_nodes() {
     let mut lab = Lab::new(2);
     lab.ok(create_table("cpu"));
     let with =
@@ -422,7 +422,7 @@ fn chunks_are_allocated_once_however_often_they_are_asked_for() {
 }
 
 #[test]
-fn cells_that_cannot_be_are_refused_all_together() {
+fn an_invalid_cell_rejects_the_whole_allocation() {
     let mut lab = Lab::new(1);
     lab.ok(create_table("cpu"));
     lab.ok(create_hypertable("cpu", &[("host", Some(4))]));
@@ -470,7 +470,7 @@ fn intervals_without_space_dimension_start_on_the_shards_of_each_node_in_turn() 
 }
 
 #[test]
-fn a_chunk_of_a_dead_node_is_made_elsewhere_and_of_no_node_nowhere() {
+fn new_chunks_avoid_dead_nodes() {
     let mut lab = Lab::new(2);
     lab.ok(create_table("cpu"));
     lab.ok(create_hypertable("cpu", &[("host", Some(2))]));
@@ -487,7 +487,7 @@ fn a_chunk_of_a_dead_node_is_made_elsewhere_and_of_no_node_nowhere() {
 }
 
 #[test]
-fn a_node_keeps_its_id_until_it_started_and_its_name_is_taken_after() {
+fn joining_is_idempotent_until_the_first_start() {
     let mut lab = Lab::new(0);
     assert_eq!(lab.ok(join(NodeRole::Access, "a:1")), Reply::Node(NodeId(1)));
     assert_eq!(lab.ok(join(NodeRole::Access, "a:1")), Reply::Node(NodeId(1)), "the answer was lost");
@@ -503,7 +503,7 @@ fn a_node_keeps_its_id_until_it_started_and_its_name_is_taken_after() {
 }
 
 #[test]
-fn a_start_raises_the_epochs_of_what_the_node_led() {
+fn a_start_raises_the_epochs_of_the_nodes_chunks() {
     let mut lab = Lab::new(2);
     lab.ok(create_table("cpu"));
     lab.ok(create_hypertable("cpu", &[("host", Some(2))]));
@@ -522,7 +522,7 @@ fn a_start_raises_the_epochs_of_what_the_node_led() {
 }
 
 #[test]
-fn a_start_on_a_copy_of_the_folder_is_refused_also_after_an_image() {
+fn a_copied_directory_is_rejected_also_after_a_snapshot() {
     let mut lab = Lab::new(1);
     let marked = |incarnation, mark, before: &[(u64, u64)]| {
         let past = |(incarnation, mark): &(u64, u64)| PastStart {
@@ -542,17 +542,17 @@ fn a_start_on_a_copy_of_the_folder_is_refused_also_after_an_image() {
     };
     lab.ok(marked(2, 20, &[]));
     lab.ok(marked(2, 20, &[]));
-    let copy = |start| format!("start {start} of node 1 was another process: this data folder is a copy of its");
+    let copy = |start| format!("start {start} of node 1 was another process: this data directory is a copy");
     lab.refused(marked(2, 21, &[]), "55000", &copy(2));
     lab.ok(marked(4, 40, &[(2, 20), (3, 30)]));
     lab.catalog = Catalog::decode(&lab.catalog.encode()).unwrap();
-    // The copy of the folder was made before start 3 and has had more starts.
+    // The copy of the directory was made before start 3 and has had more starts.
     lab.refused(marked(6, 61, &[(2, 20), (3, 31), (4, 41), (5, 51)]), "55000", &copy(4));
     lab.ok(marked(5, 50, &[(4, 40)]));
 }
 
 #[test]
-fn a_removed_node_is_objected_to_for_ever_and_one_that_is_not_known_yet_is_not() {
+fn removed_nodes_are_rejected_but_unknown_ones_are_not() {
     let mut lab = Lab::new(2);
     lab.ok(Command::RemoveNode { node: NodeId(2) });
     let objection = |node| lab.catalog.objection(&Start::unmarked(NodeId(node), Incarnation(9)));
@@ -616,7 +616,7 @@ fn a_removed_node_takes_the_dropped_chunks_along_that_a_backup_keeps() {
 }
 
 #[test]
-fn a_node_on_its_way_out_stays_so_and_gets_no_chunks() {
+fn a_draining_node_stays_draining_and_gets_no_chunks() {
     let mut lab = Lab::new(2);
     lab.ok(create_table("cpu"));
     lab.ok(create_hypertable("cpu", &[("host", Some(2))]));
@@ -667,7 +667,7 @@ fn a_batch_is_one_version_or_nothing() {
 }
 
 #[test]
-fn what_changes_nothing_makes_no_version() {
+fn commands_without_effect_keep_the_version() {
     let mut lab = Lab::new(1);
     let version = lab.catalog.version();
     assert_eq!(lab.ok(Command::AllocateProducer), Reply::Producer(ProducerId(1)));
@@ -703,7 +703,7 @@ fn a_repeated_proposal_gets_its_first_answer() {
 }
 
 #[test]
-fn a_view_that_is_behind_is_sent_what_changed_since() {
+fn a_stale_view_gets_a_delta() {
     let mut lab = Lab::new(1);
     let mut history = History::starting_at(CatalogVersion(0));
     history.record(lab.catalog.take_changed(), &lab.catalog);
@@ -726,7 +726,7 @@ fn a_view_that_is_behind_is_sent_what_changed_since() {
 }
 
 #[test]
-fn an_image_holds_everything_and_damage_is_an_error() {
+fn a_snapshot_is_complete_and_damage_is_an_error() {
     let mut lab = Lab::new(2);
     lab.ok(create_table("cpu"));
     lab.ok(create_hypertable("cpu", &[("host", Some(4))]));
@@ -748,7 +748,7 @@ fn an_image_holds_everything_and_damage_is_an_error() {
 
 /// Runs random commands. Each gets an answer, the invariants hold after each (by assertions), and two members agree.
 #[test]
-fn every_seed_keeps_the_promises_and_gives_equal_members() {
+fn every_seed_keeps_invariants_and_members_agree() {
     for seed in 0..40 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut lab = Lab::new(0);

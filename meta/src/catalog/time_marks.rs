@@ -1,4 +1,4 @@
-//! The logged marks, and the versions at which definitions last changed (R33). Neither changes the catalog's version.
+//! The time index, and the versions at which definitions last changed (R33). Neither changes the catalog's version.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,23 +18,23 @@ use meridian_proto::{CatalogVersion, ChunkId, GroupId, JobId, TableId, TimeUs};
 use super::compatible_changes::without_compatible_changes;
 use super::{Catalog, Outcome};
 
-/// Age up to which no mark is thinned out.
+/// Age up to which no entry is thinned out.
 const RECENT_US: i64 = 3_600_000_000;
-/// Period of which a thinning keeps the last mark.
+/// Period of which a thinning keeps the last entry.
 const THINNED_SPACING_US: i64 = 10_000_000;
-/// Marks above which the older ones are thinned out, to 36,000 recent + 8,280 older ones. 50,000 x 24 bytes = 1.2 MB.
+/// Entries above which the older ones are thinned out, to 36,000 recent + 8,280 older ones. 50,000 x 24 bytes = 1.2 MB.
 const MARKS_MAX: usize = 50_000;
-/// Lead over the clock from which a mark shows that the clock was set back, and not just that two clocks differ.
+/// Lead over the clock from which an entry shows that the clock was set back, and not just that two clocks differ.
 const SKEW_MAX_US: i64 = 60_000_000;
 
-/// Marks in the order of their times, which is that of their snapshots.
+/// Entries in the order of their times, which is that of their snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimeMarks(pub(super) OrdMap<TimeUs, LoggedMark>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LoggedMark {
     pub mark: TimeMark,
-    /// Whether marks before this one may have been lost.
+    /// Whether entries before this one may have been lost.
     pub follows_gap: bool,
 }
 
@@ -71,7 +71,7 @@ enum Alteration {
 }
 
 impl TimeMarks {
-    /// Appends the marks that are newer than the last one. `follows_gap` concerns the first of `marks`.
+    /// Appends the entries that are newer than the last one. `follows_gap` concerns the first of `marks`.
     pub fn append(&mut self, marks: &[TimeMark], follows_gap: bool) {
         for (place, mark) in marks.iter().enumerate() {
             self.push(LoggedMark { mark: *mark, follows_gap: follows_gap && place == 0 });
@@ -93,7 +93,7 @@ impl TimeMarks {
         self.0.insert(next.mark.time, next);
     }
 
-    /// The mark of the state at `time`. `now` is the leader's clock.
+    /// The time index entry of the state at `time`. `now` is the leader's clock.
     ///
     /// # Errors
     /// When that state is unknown.
@@ -106,13 +106,13 @@ impl TimeMarks {
         }
     }
 
-    /// The marks from the last one at or below `from` on, each with whether marks before it may have been lost.
+    /// The entries from the last one at or below `from` on, each with whether entries before it may have been lost.
     pub fn since(&self, from: Ts) -> impl Iterator<Item = (TimeMark, bool)> {
         let older = self.0.values().take_while(|logged| logged.mark.snapshot <= from).count();
         self.0.values().skip(older.saturating_sub(1)).map(|logged| (logged.mark, logged.follows_gap))
     }
 
-    /// Forgets the marks that ended more than a day before `now`.
+    /// Forgets the entries that ended more than a day before `now`.
     fn expire(&mut self, now: TimeUs) {
         let Some((&oldest, _)) = self.0.get_prev(&TimeUs(now.0.saturating_sub(US_PER_DAY))) else { return };
         let expired: Vec<TimeUs> = self.0.range(..oldest).map(|(time, _)| *time).collect();
@@ -121,7 +121,7 @@ impl TimeMarks {
         }
     }
 
-    /// Keeps of the older marks the last of each period, those of `restore_points`, and those around a gap.
+    /// Keeps of the older entries the last of each period, those of `restore_points`, and those around a gap.
     fn thin(&mut self, now: TimeUs, restore_points: &BTreeSet<TimeUs>) {
         let older = || self.0.range(..TimeUs(now.0.saturating_sub(RECENT_US))).map(|(_, logged)| logged);
         let is_spare = |(this, next): &(&LoggedMark, &LoggedMark)| {
@@ -137,7 +137,7 @@ impl TimeMarks {
 }
 
 impl Catalog {
-    /// The logged marks, oldest first.
+    /// The logged entries, oldest first.
     pub fn time_marks(&self) -> impl Iterator<Item = TimeMark> {
         self.time_marks.0.values().map(|logged| logged.mark)
     }
@@ -154,7 +154,7 @@ impl Catalog {
         self.alterations.last
     }
 
-    /// The least version with which a mark lets every table and object be read.
+    /// The least version with which a time index entry lets every table and object be read.
     pub(crate) fn last_noted(&self) -> CatalogVersion {
         self.alterations.last_noted
     }
@@ -298,7 +298,7 @@ fn is_same_job((was, now): (&Arc<Job>, &Arc<Job>)) -> bool {
     has_failed || Job { history: was.history.clone(), ..Job::clone(now) } == **was
 }
 
-/// An object without a sequence's position and an aggregate's progress.
+/// An object without a sequence's position and an aggregate's refresh state.
 fn definition_of(object: &Object) -> Object {
     let mut object = object.clone();
     if let ObjectKind::Sequence(sequence) = &mut object.kind {

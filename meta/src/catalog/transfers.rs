@@ -1,5 +1,5 @@
-//! Backups and restores while they run (R34). A restore builds its tables in the private schema of its workspace. They
-//! appear in one entry, or go with the workspace.
+//! Backups and restores while they run (R34). A restore builds its tables in the private schema of its pending DDL.
+//! They appear in one entry, or are dropped with it.
 
 use std::sync::Arc;
 

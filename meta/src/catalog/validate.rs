@@ -20,7 +20,7 @@ impl Catalog {
         self.validate_counters()?;
         self.validate_databases()?;
         let stray = self.marks.keys().find(|node| !self.nodes.contains_key(node));
-        check(stray.is_none(), || format!("there is a mark of node {stray:?}, which is not there"))?;
+        check(stray.is_none(), || format!("there is a start nonce of unknown node {stray:?}"))?;
         for job in self.jobs.values() {
             let is_tended =
                 job.action.is_some() || self.tables.get(&job.table).is_some_and(|table| table.hypertable().is_some());
@@ -87,7 +87,7 @@ impl Catalog {
         let unique: BTreeSet<_> = replicas.iter().collect();
         check(unique.len() == replicas.len(), || format!("chunk {id} is on one node twice"))?;
         let is_followed = !chunk.wanted.is_empty() && chunk.wanted.iter().all(|node| chunk.lists(*node));
-        check(is_followed, || format!("chunk {id} is wanted nowhere, or on a node without a copy"))?;
+        check(is_followed, || format!("chunk {id} is wanted nowhere, or on a node without a replica"))?;
         let is_data = |id| self.nodes.get(id).is_some_and(|node| node.role == NodeRole::Data);
         check(replicas.iter().all(|id| is_data(*id)), || format!("chunk {id} is on no data node"))
     }

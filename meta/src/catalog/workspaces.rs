@@ -1,5 +1,5 @@
-//! Workspaces of transactions and sessions (R16). The catalog promises each workspace two things: nobody else changes
-//! its claimed tables, and its prepared DDL can be applied.
+//! Pending DDL of transactions and sessions (R16). The catalog guarantees that nobody else changes its fenced tables,
+//! and that its prepared commands can be applied.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ impl Catalog {
         Ok(Reply::Oid(oid))
     }
 
-    /// Whether a command might break a promise to a workspace.
+    /// Whether a command might break a promise to pending DDL.
     pub(super) fn concerns_workspaces(&self, command: &Command) -> bool {
         let is_in_doubt = || self.workspaces.values().any(|workspace| workspace.in_doubt().is_some());
         match command {
@@ -71,7 +71,7 @@ impl Catalog {
         claimed.find(|table| self.tables.get(&table.id) != Some(table)).map_or(Ok(()), |table| Err(busy(table)))
     }
 
-    /// Commits all prepared workspaces on trial. Their decisions may come in either order.
+    /// Commits all prepared DDL on trial. The commit records may come in either order.
     fn check_prepared(&self, version: CatalogVersion, own: Option<u32>) -> Result<(), Refusal> {
         let conflict = || Refusal::Conflict("a concurrent schema change is being committed".to_owned());
         let mut waiting: Vec<_> = self.workspaces.values().filter(|of| of.in_doubt().is_some()).collect();
@@ -121,7 +121,7 @@ impl Catalog {
             (WorkspaceStep::Close { .. }, false) | (WorkspaceStep::Close { is_resolved: true }, true) => {
                 self.close_or_interrupt(workspace)
             }
-            _ => return Err(Refusal::Conflict(format!("workspace {oid} is in another phase"))),
+            _ => return Err(Refusal::Conflict(format!("pending DDL {oid} is in another phase"))),
         }
         Ok(Reply::Done)
     }
@@ -147,8 +147,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Applies the prepared DDL. A staged deletion names its rows by all stored columns, so a table that loses a column
-    /// stays claimed until all participants know the commit.
+    /// Applies the prepared DDL. An unresolved tombstone names its rows by all stored columns, so a table that loses a
+    /// column stays fenced until all participants know the commit.
     fn commit_workspace(
         &mut self,
         version: CatalogVersion,
@@ -174,7 +174,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// A restart ends a seal, but a claim keeps the sealed table empty all the same.
+    /// A restart ends a seal, but a fence keeps the sealed table empty all the same.
     fn renew_seals(&self, workspace: &Workspace, command: &mut Command) {
         let sealed = match command {
             Command::CreateHypertable(create) => &mut create.sealed,
@@ -188,7 +188,7 @@ impl Catalog {
         }
     }
 
-    /// Gives a table a schema version above its claim's, since data nodes only move to newer versions.
+    /// Gives a table a schema version above its fence's, since data nodes only move to newer versions.
     fn supersede(&mut self, claim: &Claim) {
         let Some(before) = self.tables.get(&claim.table) else { return };
         let mut table = Table { last_column: last_column(before, claim), ..Table::clone(before) };

@@ -1,4 +1,4 @@
-//! Carries out the catalog's plan for the copies of chunks, and notes which data nodes are lost or full.
+//! Carries out the catalog's plan for the replicas of chunks, and notes which data nodes are lost or full.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::catalog::Catalog;
 use crate::catalog::plan::Heard;
 use crate::raft::Group;
 
-/// Time for which a node must have been alive before it gets its offices back.
+/// Time for which a node must have been alive before it is made a primary again.
 const STEADY_AFTER: Duration = Duration::from_secs(5);
 /// Time that a primary gets to hand a chunk over by itself. Then the leader takes it, with or without locks.
 const GIVE_BACK_WAIT: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
         let nodes: Vec<Arc<Node>> = group.read(|state| state.catalog.nodes().cloned().collect());
         let (heard, changes) = steering.listen(&nodes, observed, repair_after);
         for (node, change) in changes {
-            info!(%node, ?change, "data node changes standing");
+            info!(%node, ?change, "updating a data node's lost or full flag");
             attempt(group, Command::Placement(PlacementCommand::AlterNode { node, change })).await;
         }
         let mut commands = steering.plan(group, heard).await;
@@ -156,14 +156,14 @@ impl Steering {
         let started = Instant::now();
         let planned =
             tokio::task::spawn_blocking(move || catalog.plan(&heard, !catalog.is_balancing_paused()).into_commands());
-        let commands = planned.await.inspect_err(|error| error!(%error, "no plan for the chunks")).unwrap_or_default();
+        let commands = planned.await.inspect_err(|error| error!(%error, "could not plan moves")).unwrap_or_default();
         self.planning_time = started.elapsed();
         self.idle_at = input.filter(|_| commands.is_empty());
         commands
     }
 }
 
-/// The primary that a step replaces, if that one works well and keeps its copy.
+/// The primary that a step replaces, if that one works well and keeps its replica.
 fn replaced_for_balance(catalog: &Catalog, step: &ChunkStep) -> Option<NodeId> {
     let chunk = catalog.any_chunk(step.chunk)?;
     let Node { id, state, standing, .. } = &**catalog.node(chunk.primary)?;

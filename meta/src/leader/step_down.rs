@@ -1,4 +1,4 @@
-//! Lets a leader step aside when it should not lead: it has lost its quorum, or its disk is full. It then rests: it
+//! Lets a leader step down when it should not lead: it has lost its quorum, or its disk is full. It then pauses: it
 //! sends the other members nothing until they have elected another leader. A leader that may have been replaced is
 //! doubted, and sends the nodes away to look for its successor.
 
@@ -35,10 +35,10 @@ pub async fn hold(group: &Group, is_unfit: impl Fn() -> bool) {
         let has_lease = lease.step(silence, now);
         let hands_over = handover.step(is_unfit(), now);
         let is_resting = !has_lease || hands_over;
-        // A leader without a quorum rests and resumes in turns, which is one state.
+        // A leader without a quorum pauses and resumes in turns, which is one state.
         let has_quorum = silence.is_none_or(|silence| silence <= lease_length);
         if std::mem::replace(&mut logged, (has_quorum, hands_over)) != (has_quorum, hands_over) {
-            warn!(has_quorum, hands_over, "the meta leader changes between work and rest");
+            warn!(has_quorum, hands_over, "the meta leader paused or resumed its heartbeats");
         }
         group.set_resting(is_resting);
     }
@@ -76,10 +76,10 @@ impl Lease {
     }
 }
 
-/// Handover of a leader whose disk is full. It rests, so that the others elect a leader that can accept new data. This
+/// Handover of a leader whose disk is full. It pauses, so that the others elect a leader that can accept new data. This
 /// version of Raft has no transfer of leadership.
 struct Handover {
-    /// Length of one rest: the time of an election.
+    /// Length of one pause: the time of an election.
     length: Duration,
     resting_since: Option<Instant>,
     not_before: Option<Instant>,
@@ -94,7 +94,7 @@ impl Handover {
         self.resting_since.is_some()
     }
 
-    /// Whether the leader rests from now on. `is_unfit`: this member leads, and another one could do it better.
+    /// Whether the leader pauses from now on. `is_unfit`: this member leads, and another one could do it better.
     fn step(&mut self, is_unfit: bool, now: Instant) -> bool {
         let Some(since) = self.resting_since else {
             let may_rest = self.not_before.is_none_or(|not_before| now >= not_before);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_on_a_full_disk_rests_until_another_one_leads() {
+    fn a_leader_with_a_full_disk_steps_down() {
         let start = Instant::now();
         let second = Duration::from_secs(1);
         let mut handover = Handover::new(4 * second);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_in_whose_place_nobody_comes_goes_on_for_a_while() {
+    fn a_leader_without_a_successor_resumes() {
         let start = Instant::now();
         let second = Duration::from_secs(1);
         let mut handover = Handover::new(4 * second);

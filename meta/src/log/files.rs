@@ -1,5 +1,5 @@
 //! Files of records that are replaced as a whole. A new file is written beside the old one, synced and renamed, and the
-//! folder is synced. After a power cut the file therefore has either its old or its new content.
+//! directory is synced. After a power cut the file therefore has either its old or its new content.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
@@ -98,7 +98,7 @@ impl<'a> Records<'a> {
     }
 }
 
-/// Makes the name of a file durable, by a sync of its folder.
+/// Makes the name of a file durable, by a sync of its directory.
 pub fn sync_parent(path: &Path) -> Result<(), LogError> {
     path.parent().map_or(Ok(()), sync_folder)
 }

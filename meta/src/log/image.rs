@@ -1,7 +1,7 @@
-//! An image: the catalog as of one entry. With it, the log up to that entry can be deleted.
+//! A Raft snapshot: the catalog as of one entry. With it, the log up to that entry can be deleted.
 //!
-//! An image is saved and sent as the same row of pieces, so its bytes are never whole in memory. Each piece has the
-//! checksum of all pieces before it. A missing piece, or one of another image, is therefore noticed.
+//! A snapshot is saved and sent as the same sequence of parts, so its bytes are never whole in memory. Each part has
+//! the checksum of all parts before it. A missing part, or one of another snapshot, is therefore noticed.
 
 use prost::Message;
 use prost::bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -13,13 +13,13 @@ use super::{EntryId, Members};
 use crate::catalog::Catalog;
 use crate::catalog::image::CatalogDecoder;
 
-/// Bytes of the catalog in one piece. That is 6,000 chunks, few enough to encode between two heartbeats.
+/// Bytes of the catalog in one part. That is 6,000 chunks, few enough to encode between two heartbeats.
 const PIECE_BYTES_MAX: usize = 256 << 10;
 
 /// The catalog as of one entry. Clones share the catalog's objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CatalogImage {
-    /// The last entry that the image includes.
+    /// The last entry that the snapshot includes.
     pub last: Option<EntryId>,
     /// The entry that set the current members.
     pub members_set_by: Option<EntryId>,
@@ -27,7 +27,7 @@ pub struct CatalogImage {
     pub catalog: Catalog,
 }
 
-/// Builds an image from its pieces. A first piece starts a new image, and an error drops the unfinished one.
+/// Builds a snapshot from its parts. A first part starts a new snapshot, and an error drops the unfinished one.
 #[derive(Default)]
 pub struct ImageDecoder(Option<Unfinished>);
 
@@ -35,20 +35,20 @@ pub struct ImageDecoder(Option<Unfinished>);
 struct Unfinished {
     head: ImageHead,
     catalog: CatalogDecoder,
-    /// The beginning of a message that the next piece continues.
+    /// The beginning of a message that the next part continues.
     rest: BytesMut,
     checksum: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Piece {
-    /// Present in the first piece only.
+    /// Present in the first part only.
     #[prost(message, optional, tag = "1")]
     head: Option<ImageHead>,
-    /// CRC-32C of all earlier pieces.
+    /// CRC-32C of all earlier parts.
     #[prost(fixed32, tag = "2")]
     checksum_before: u32,
-    /// A stretch of the catalog's messages, each behind its length. A piece may end within a message.
+    /// A stretch of the catalog's messages, each behind its length. A part may end within a message.
     #[prost(bytes = "bytes", tag = "3")]
     catalog: Bytes,
     #[prost(bool, tag = "4")]
@@ -65,7 +65,7 @@ struct ImageHead {
     members: MembersMessage,
 }
 
-/// A whole image as 0.1.0 saved and sent it. Positions are (term, node, index).
+/// A whole snapshot as 0.1.0 saved and sent it. Positions are (term, node, index).
 #[derive(rkyv::Archive, rkyv::Deserialize)]
 struct ImageV1 {
     last: (u64, u64, u64),
@@ -78,7 +78,7 @@ struct ImageV1 {
 }
 
 impl CatalogImage {
-    /// The image's pieces. Each is encoded when it is asked for.
+    /// The snapshot's parts. Each is encoded when it is asked for.
     pub fn pieces(&self) -> impl Iterator<Item = Vec<u8>> + Send + '_ {
         self.pieces_of(PIECE_BYTES_MAX)
     }
@@ -91,7 +91,7 @@ impl CatalogImage {
         });
         let (mut messages, mut pending, mut checksum_before) = (self.catalog.messages().fuse(), BytesMut::new(), 0);
         std::iter::from_fn(move || {
-            // Bytes beyond the piece show that another piece follows.
+            // Bytes beyond the part show that another part follows.
             while pending.len() <= bytes_max
                 && let Some(message) = messages.next()
             {
@@ -109,7 +109,7 @@ impl CatalogImage {
         })
     }
 
-    /// Reads an image of version 1, after checking the bytes.
+    /// Reads a snapshot of version 1, after checking the bytes.
     pub fn decode_v1(bytes: &[u8]) -> Result<Self, String> {
         let mut aligned: AlignedVec = AlignedVec::with_capacity(bytes.len());
         aligned.extend_from_slice(bytes);
@@ -125,13 +125,13 @@ impl CatalogImage {
 }
 
 impl ImageDecoder {
-    /// Adds a piece, and returns the image after its last one.
+    /// Adds a part, and returns the snapshot after its last one.
     pub fn add(&mut self, bytes: &[u8]) -> Result<Option<CatalogImage>, String> {
         let earlier = self.0.take();
         let piece = Piece::decode(bytes).map_err(|error| error.to_string())?;
         let image = piece.head.map(|head| Unfinished { head, ..Unfinished::default() }).or(earlier);
         let image = image.filter(|image| image.checksum == piece.checksum_before);
-        let mut image = image.ok_or("a piece of the image is missing, or belongs to another image")?;
+        let mut image = image.ok_or("a part of the Raft snapshot is missing, or belongs to another one")?;
         image.checksum = crc32c::crc32c_append(image.checksum, bytes);
         image.add_messages(&piece.catalog)?;
         if piece.is_last {
@@ -156,7 +156,7 @@ impl Unfinished {
 
     fn finish(self) -> Result<CatalogImage, String> {
         if !self.rest.is_empty() {
-            return Err("the image ends within an object".to_owned());
+            return Err("the Raft snapshot ends within an object".to_owned());
         }
         Ok(CatalogImage {
             last: self.head.last.map(Into::into),
@@ -173,7 +173,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// An image whose catalog has one setting with this value.
+    /// A Raft snapshot whose catalog has one setting with this value.
     pub fn image(value: &str) -> CatalogImage {
         let (id, mut catalog) = (EntryId { term: 3, node: 1, index: 900 }, Catalog::default());
         catalog.apply(1, Command::SetSetting { name: "a".into(), value: Some(value.into()) }).unwrap();
@@ -189,7 +189,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn pieces_may_end_at_any_byte() {
+    fn parts_may_end_at_any_byte() {
         for image in [image("value"), CatalogImage::default()] {
             for bytes_max in 1..60 {
                 assert_eq!(decode(image.pieces_of(bytes_max)), Ok(Some(image.clone())), "{bytes_max}");
@@ -198,7 +198,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_image_arrives_whole_or_not_at_all() {
+    fn a_snapshot_arrives_whole_or_not_at_all() {
         let long = |letter: &str| image(&letter.repeat(2 * PIECE_BYTES_MAX));
         let [a, b] = ["a", "b"].map(|letter| long(letter).pieces().collect::<Vec<_>>());
         assert!(a.iter().all(|piece| piece.len() < PIECE_BYTES_MAX + 100), "a long object is cut too");

@@ -1,13 +1,13 @@
-//! The image file: a record for each piece of an image. The record type is the format version.
+//! The Raft snapshot file: a record for each part. The record type is the format version.
 
 use std::path::{Path, PathBuf};
 
 use super::files::{Records, write_records};
 use super::{CatalogImage, ImageDecoder, LogError};
 
-/// Record type of a whole image, as 0.1.0 wrote it.
+/// Record type of a whole snapshot, as 0.1.0 wrote it.
 const WHOLE: u8 = 1;
-/// Record type of a piece.
+/// Record type of a part.
 const PIECE: u8 = 2;
 
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ impl ImageFile {
         }
     }
 
-    /// Writes the image, one piece at a time. Returns once it is durable.
+    /// Writes the snapshot, one part at a time. Returns once it is durable.
     pub fn save(&self, image: &CatalogImage) -> Result<(), LogError> {
         write_records(&self.path, PIECE, image.pieces())
     }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_is_read_back() {
+    fn a_snapshot_is_read_back() {
         let folder = tempfile::tempdir().unwrap();
         let file = ImageFile::new(folder.path());
         assert_eq!(file.read().unwrap(), None);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_by_name() {
+    fn a_newer_format_is_rejected_with_its_version() {
         let folder = tempfile::tempdir().unwrap();
         let file = ImageFile::new(folder.path());
         write_records(file.path(), PIECE + 1, [b"later"]).unwrap();

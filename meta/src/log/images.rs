@@ -1,19 +1,19 @@
-//! Saves images. One that this member made and one that the leader sent may be written at the same time. The newer one
-//! is kept, and the log is told which entries the image includes.
+//! Saves Raft snapshots. One that this member made and one that the leader sent may be written at the same time. The
+//! newer one is kept, and the log is told which entries it includes.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{CatalogImage, ImageFile, LogError, LogStore};
 
-/// The image file of a folder, shared by all tasks that replace it. Cheap to clone.
+/// The Raft snapshot file of a directory, shared by all tasks that replace it. Cheap to clone.
 #[derive(Clone)]
 pub struct Images {
     file: ImageFile,
     store: LogStore,
-    /// Locked while an image is written.
+    /// Locked while a snapshot is written.
     writing: Arc<Mutex<()>>,
-    /// The image in the file. It shares all unchanged objects with the member's catalog.
+    /// The snapshot in the file. It shares all unchanged objects with the member's catalog.
     saved: Arc<Mutex<Option<Arc<CatalogImage>>>>,
 }
 
@@ -28,7 +28,7 @@ impl Images {
         self.file.path()
     }
 
-    /// Saves the image. Returns once it, or a newer one, is durable.
+    /// Saves the snapshot. Returns once it, or a newer one, is durable.
     pub fn save(&self, image: &CatalogImage) -> Result<(), LogError> {
         let index = index_of(Some(image));
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -44,7 +44,7 @@ impl Images {
         Ok(())
     }
 
-    /// The newest durable image.
+    /// The newest durable snapshot.
     #[must_use]
     pub fn saved(&self) -> Option<Arc<CatalogImage>> {
         self.saved.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_older_image_does_not_replace_a_newer_one() {
+    async fn an_older_snapshot_does_not_replace_a_newer_one() {
         let folder = tempfile::tempdir().unwrap();
         let opened = LogStore::open(folder.path()).unwrap();
         let image = |index| {

@@ -1,14 +1,14 @@
-//! Decides when entries may be deleted from disk: once a saved image includes them. Raft asks for it as soon as an
-//! image exists in memory. If the power failed before that image was saved, the member would have neither image nor
-//! entries, and could not start again.
+//! Decides when entries may be deleted from disk: once a saved Raft snapshot includes them. Raft asks for it as soon as
+//! a snapshot exists in memory. If the power failed before that snapshot was saved, the member would have neither
+//! snapshot nor entries, and could not start again.
 
 use super::EntryId;
 
-/// The purge that Raft wants, and the limit that the saved image sets.
+/// The purge that Raft wants, and the limit that the saved snapshot sets.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Purge {
     wanted: Option<EntryId>,
-    /// Index of the last entry in the saved image.
+    /// Index of the last entry in the saved snapshot.
     covered: Option<u64>,
 }
 
@@ -18,14 +18,14 @@ impl Purge {
         Self { wanted: None, covered }
     }
 
-    /// Requests the deletion of entries up to `upto`, which the newest image includes.
+    /// Requests the deletion of entries up to `upto`, which the newest snapshot includes.
     pub fn want(&mut self, upto: EntryId) {
         if self.wanted.is_none_or(|wanted| wanted.index < upto.index) {
             self.wanted = Some(upto);
         }
     }
 
-    /// Notes that a durable image includes the entries up to `index`.
+    /// Notes that a durable snapshot includes the entries up to `index`.
     pub fn cover(&mut self, index: u64) {
         self.covered = self.covered.max(Some(index));
     }
@@ -36,7 +36,7 @@ impl Purge {
     }
 
     /// Whether the log must wait for its purge. This is so when Raft wants to purge beyond `last`, the last entry on
-    /// disk: the next entry then follows the image, not the log.
+    /// disk: the next entry then follows the snapshot, not the log.
     #[must_use]
     pub fn holds_up(&self, last: Option<EntryId>) -> bool {
         self.wanted.is_some_and(|wanted| last.is_none_or(|last| last.index < wanted.index))
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_removed_once_a_saved_image_covers_them() {
+    fn entries_are_purged_once_a_saved_snapshot_covers_them() {
         let mut purge = Purge::new(Some(5));
         purge.want(id(5));
         assert_eq!(purge.take_allowed(), Some(id(5)));
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_ends_before_the_image_waits_for_it() {
+    fn a_log_that_ends_before_the_snapshot_waits_for_it() {
         let mut purge = Purge::new(None);
         assert!(!purge.holds_up(None));
         purge.want(id(9));

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reserve_is_given_up_by_pieces_and_made_whole_again() {
+    fn the_reserve_is_released_in_steps_and_refilled() {
         let folder = tempfile::tempdir().unwrap();
         let mut reserve = Reserve::open(folder.path());
         assert!(!reserve.is_whole() && !reserve.give().unwrap(), "nothing is put by yet");

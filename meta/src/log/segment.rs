@@ -1,5 +1,5 @@
 //! The files of the log. Entries are appended at the end, and cut off there when a new leader overrules them. Files at
-//! the front are deleted once an image includes their entries.
+//! the front are deleted once a Raft snapshot includes their entries.
 //!
 //! Recovery reads all files. This table lists what it can find in the place of a record, and how it reacts:
 //!
@@ -70,7 +70,7 @@ pub struct Recovered {
 }
 
 impl LogFiles {
-    /// Reads all files of `folder` and cuts off a torn end. Creates the folder if it is missing.
+    /// Reads all files of `folder` and cuts off a torn end. Creates the directory if it is missing.
     pub fn open(folder: &Path) -> Result<(Self, Recovered), LogError> {
         Self::open_with(folder, FILE_BYTES_MAX)
     }
@@ -237,7 +237,7 @@ fn list_files(folder: &Path) -> Result<Vec<(u64, PathBuf)>, LogError> {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         match name.strip_suffix(".log").and_then(|stem| stem.parse::<u64>().ok()) {
             Some(first) => found.push((first, path)),
-            None => warn!(path = %path.display(), "not a log file, left alone"),
+            None => warn!(path = %path.display(), "ignored a file that is not part of the meta log"),
         }
     }
     found.sort();
@@ -254,7 +254,7 @@ fn read_file(path: &Path, first: u64, is_last: bool) -> Result<ReadFile, LogErro
     let bytes = fs::read(path).map_err(LogError::io("read", path))?;
     let (head, head_bytes) = match read_head(path, first, &bytes) {
         Err(_) if is_last && is_torn(&bytes, 0) => {
-            warn!(path = %path.display(), "the file was begun and not finished, removed");
+            warn!(path = %path.display(), "removed an unfinished file of the meta log");
             fs::remove_file(path).map_err(LogError::io("remove", path))?;
             return Ok(ReadFile { file: None, torn_bytes: bytes.len() as u64 });
         }
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_by_name() {
+    fn a_newer_format_is_rejected_with_its_version() {
         let folder = tempfile::tempdir().unwrap();
         let head = HeadMessage { version: LOG_VERSION + 1, first: 0, previous: None };
         let mut bytes = Vec::new();
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_overruled_goes_and_what_follows_takes_its_place() {
+    fn new_entries_replace_truncated_ones() {
         for cut_at in 0..9 {
             let folder = tempfile::tempdir().unwrap();
             small_log(folder.path());
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn purged_files_go_and_the_log_knows_what_was_before_it() {
+    fn purge_deletes_files_and_keeps_the_previous_entry_id() {
         let folder = tempfile::tempdir().unwrap();
         small_log(folder.path());
         let (mut log, _) = LogFiles::open_with(folder.path(), 100).unwrap();
@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn after_an_image_that_is_ahead_of_it_the_log_starts_over() {
+    fn the_log_restarts_after_a_newer_snapshot() {
         let folder = tempfile::tempdir().unwrap();
         small_log(folder.path());
         let (mut log, _) = LogFiles::open_with(folder.path(), 100).unwrap();

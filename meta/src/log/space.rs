@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_says_how_much_room_it_has() {
+    fn disk_space_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let space = DiskSpace::of(folder.path()).unwrap();
         assert!(space.free_bytes > 0 && space.free_bytes + space.used_bytes > 0);

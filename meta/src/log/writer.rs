@@ -65,15 +65,15 @@ enum Operation {
     Truncate(u64, Done),
     Purge(EntryId, Done),
     Vote(Vote, Done),
-    /// A durable image includes the entries up to this index.
+    /// A durable snapshot includes the entries up to this index.
     Image(u64),
-    /// Fails all operations that wait for an image.
+    /// Fails all operations that wait for a snapshot.
     StopWaiting,
     /// Ends the writing thread.
     Close(Done),
 }
 
-/// The contents of a folder, with its log opened.
+/// The contents of a directory, with its log opened.
 pub struct Opened {
     pub store: LogStore,
     pub images: Images,
@@ -89,8 +89,8 @@ impl LogStore {
     pub fn open(folder: &Path) -> Result<Opened, LogError> {
         let vote_file = VoteFile::new(folder);
         let image_file = ImageFile::new(folder);
-        // The vote and image files are read before the log is opened. Opening the log cuts off a torn end, and a folder
-        // with a file of a newer format must stay unchanged.
+        // The vote and snapshot files are read before the log is opened. Opening the log cuts off a torn end, and a
+        // directory with a file of a newer format must stay unchanged.
         let (vote, image) = (vote_file.read()?, image_file.read()?);
         let (files, recovered) = LogFiles::open(&folder.join("log"))?;
         let has_log = !recovered.entries.is_empty() || recovered.previous.is_some();
@@ -166,7 +166,7 @@ impl LogStore {
     }
 
     /// Forgets all entries up to `upto`, which may lie after the end of the log. They are deleted from disk when the
-    /// saved image includes them.
+    /// saved snapshot includes them.
     pub async fn purge(&self, upto: EntryId) -> io::Result<()> {
         {
             let mut memory = self.memory();
@@ -176,7 +176,7 @@ impl LogStore {
         self.wait(|done| Operation::Purge(upto, done)).await
     }
 
-    /// Notes that a durable image includes the entries up to `index`.
+    /// Notes that a durable snapshot includes the entries up to `index`.
     pub fn note_image(&self, index: u64) {
         self.send(Operation::Image(index));
     }
@@ -200,7 +200,7 @@ impl LogStore {
         self.0.space.is_short.load(Ordering::Acquire) || is_full()
     }
 
-    /// Stops waiting for space and for images: both now fail. Call this before stopping the group, which would
+    /// Stops waiting for space and for snapshots: both now fail. Call this before stopping the group, which would
     /// otherwise wait for its writes.
     pub fn stop_waiting(&self) {
         self.0.space.is_closing.store(true, Ordering::Release);
@@ -245,7 +245,7 @@ fn is_founded_only(recovered: &Recovered) -> bool {
         && only.is_some_and(|(index, entry)| *index == 0 && matches!(entry.payload, Payload::Members(_)))
 }
 
-/// Checks that the image reaches at least to the beginning of the log, so that no entry is missing between them.
+/// Checks that the snapshot reaches at least to the beginning of the log, so that no entry is missing between them.
 fn check_covered(file: &ImageFile, image: Option<&CatalogImage>, before_log: Option<EntryId>) -> Result<(), LogError> {
     let Some(before) = before_log else { return Ok(()) };
     let covered = image.and_then(|image| image.last);
@@ -291,11 +291,11 @@ struct Writer {
     reserve: Reserve,
     space: Arc<Space>,
     purge: Purge,
-    /// Operations that must wait until the image is saved, in order. The log then continues after the image.
+    /// Operations that must wait until the snapshot is saved, in order. The log then continues after the snapshot.
     held: Vec<Operation>,
     /// Time of the last attempt to refill the reserve.
     looked: Instant,
-    /// Whether anything was written. Until then the reserve is not filled, so that a folder that was only read stays
+    /// Whether anything was written. Until then the reserve is not filled, so that a directory that was only read stays
     /// unchanged.
     is_used: bool,
     failed: Option<String>,
@@ -402,7 +402,7 @@ impl Writer {
                 }
             }
             Err(error) if error.is_disk_full() => self.note_short(&error),
-            Err(error) => debug!(%error, "no space is put by for the meta log"),
+            Err(error) => debug!(%error, "could not reserve space for the meta log"),
         }
     }
 
@@ -499,7 +499,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_acknowledged_is_there_after_a_restart() {
+    async fn acknowledged_writes_survive_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let store = LogStore::open(folder.path()).unwrap().store;
         store.save_vote(vote()).await.unwrap();
@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_purged_log_needs_the_image_that_covers_it() {
+    async fn a_purged_log_needs_its_snapshot() {
         let folder = tempfile::tempdir().unwrap();
         let Opened { store, images, .. } = LogStore::open(folder.path()).unwrap();
         store.save_vote(vote()).await.unwrap();
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_is_killed_before_its_image_is_saved_starts_with_what_it_had() {
+    async fn a_crash_before_the_snapshot_is_saved_keeps_the_log() {
         let folder = tempfile::tempdir().unwrap();
         let Opened { store, images, .. } = LogStore::open(folder.path()).unwrap();
         store.save_vote(vote()).await.unwrap();
@@ -544,7 +544,7 @@ mod tests {
         assert_eq!(store.bounds(), (Some(entry(20).id), Some(entry(20).id)));
         let (sender, mut appended) = oneshot::channel();
         store.append(vec![entry(21)], Box::new(|result| drop(sender.send(result))));
-        // A vote does not wait for the image.
+        // A vote does not wait for the snapshot.
         store.save_vote(Vote { term: 2, ..vote() }).await.unwrap();
         assert!(appended.try_recv().is_err(), "not durable before the image is");
         let copy = tempfile::tempdir().unwrap();
@@ -572,7 +572,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_that_is_closed_waits_for_no_image() {
+    async fn a_closed_log_waits_for_no_snapshot() {
         let folder = tempfile::tempdir().unwrap();
         let store = LogStore::open(folder.path()).unwrap().store;
         store.purge(entry(20).id).await.unwrap();
@@ -614,7 +614,7 @@ mod tests {
         let store = LogStore::open(folder.path()).unwrap().store;
         store.save_vote(vote()).await.unwrap();
         append(&store, vec![entry(0)]).await.unwrap();
-        // A folder in the place of the vote's temporary file makes the write fail.
+        // A directory in the place of the vote's temporary file makes the write fail.
         std::fs::create_dir(folder.path().join("vote.new")).unwrap();
         assert!(store.save_vote(Vote { term: 2, ..vote() }).await.is_err());
         std::fs::remove_dir(folder.path().join("vote.new")).unwrap();

@@ -1,4 +1,4 @@
-//! How an empty folder becomes a member: it creates or recovers a cluster, or an existing one accepts it.
+//! How an empty directory becomes a member: it creates or recovers a cluster, or an existing one accepts it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(6);
 const FOUNDER: NodeId = NodeId(1);
 
 impl Shared {
-    /// Waits until the folder belongs to a cluster, and starts its member.
+    /// Waits until the directory belongs to a cluster, and starts its member.
     pub(super) async fn become_member(
         self: &Arc<Self>,
         init: &mut mpsc::Receiver<InitRequest>,
@@ -41,7 +41,7 @@ impl Shared {
         loop {
             if let Some(identity) = self.ask_peers().await? {
                 self.identity_file.save(&identity)?;
-                info!(cluster = %identity.cluster, node = %identity.node, "let into the cluster");
+                info!(cluster = %identity.cluster, node = %identity.node, "joined the cluster");
                 return self.begin(identity, LogStore::open(&self.folder)?).await;
             }
             let request = tokio::select! {
@@ -76,7 +76,7 @@ impl Shared {
         let stage = Stage::Founding { replication_factor };
         let identity = Identity::new(cluster, FOUNDER, stage);
         self.identity_file.save(&identity)?;
-        info!(%cluster, "begins a cluster");
+        info!(%cluster, "creating a cluster");
         self.begin(identity, LogStore::open(&self.folder)?).await
     }
 
@@ -95,7 +95,7 @@ impl Shared {
                     }
                 }
                 Ok(response) => return identity_of(&response).map(Some),
-                Err(Refusal::Unavailable(reason)) => debug!(address, reason, "peer cannot let this node in"),
+                Err(Refusal::Unavailable(reason)) => debug!(address, reason, "could not join through peer"),
                 Err(refusal) => return Err(MetaError::Refused(refusal)),
             }
         }
@@ -132,7 +132,7 @@ impl Shared {
     }
 }
 
-/// Refuses a second `cluster init`, which is a harmless mistake.
+/// Rejects a second `cluster init`, which is a harmless mistake.
 pub(super) fn refuse_second_init(request: InitRequest, group: &Group) {
     let message = format!("the cluster is initialised already, as {}", group.cluster());
     // Sending fails if the operator no longer waits.

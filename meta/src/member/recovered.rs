@@ -1,5 +1,5 @@
-//! Founds a group on a recovered catalog (R29). The folder is written as if the member had always been alone and had
-//! just saved an image. Its identity comes last; a folder without it is emptied again at the next start.
+//! Founds a group on a recovered catalog (R29). The directory is written as if the member had always been alone and had
+//! just saved a Raft snapshot. Its identity comes last; a directory without it is emptied again at the next start.
 
 use std::path::Path;
 
@@ -19,10 +19,10 @@ use crate::log::{CatalogImage, EntryId, ImageFile, LogStore, Members, Vote, Vote
 use crate::raft::Group;
 use crate::service::Phase;
 
-/// The file that exists while the image and the vote have no identity beside them.
+/// The file that exists while the snapshot and the vote have no identity beside them.
 const UNFINISHED: &str = "recovering";
 
-/// The term of the entry that the first image stands for.
+/// The term of the entry that the first snapshot stands for.
 const FIRST_TERM: u64 = 1;
 
 pub(super) struct FoundRequest {
@@ -70,7 +70,7 @@ fn describe(group: &Group) -> wire::FounderState {
 }
 
 impl Shared {
-    /// Founds the group and answers the request. `None` if the request is refused.
+    /// Founds the group and answers the request. `None` if the request is rejected.
     pub(super) async fn found_recovered(
         &self,
         FoundRequest { request, answer }: FoundRequest,
@@ -116,12 +116,12 @@ impl Shared {
         VoteFile::new(&self.folder).save(Vote { term: FIRST_TERM, node: node.0, committed: false })?;
         self.identity_file.save(&identity)?;
         clear_unfinished(&self.folder, true)?;
-        info!(%cluster, %node, "founds a meta group on a recovered catalog");
+        info!(%cluster, %node, "creating a meta group from a recovered catalog");
         self.begin(identity, LogStore::open(&self.folder)?).await
     }
 }
 
-/// Removes what the founding of a group has left: its marker, and without an identity all that it wrote.
+/// Removes the leftovers of founding a group: its marker, and without an identity all that it wrote.
 pub(super) fn clear_unfinished(folder: &Path, has_identity: bool) -> Result<(), MetaError> {
     let marker = folder.join(UNFINISHED);
     if !marker.exists() {

@@ -51,7 +51,7 @@ impl Witnesses {
         let mut groups = join_all(asked).await.into_iter().flatten();
         let later = groups.find(|group| group.generation.is_some_and(|of| of.number > self.generation))?;
         Some(format!(
-            "`meridian cluster recover` has replaced this node's meta group; start it with an empty folder and \
+            "`meridian cluster recover` has replaced this node's meta group; start it with an empty directory and \
              --join {}",
             later.address
         ))

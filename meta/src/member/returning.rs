@@ -1,6 +1,6 @@
-//! Checks that a folder is the one that this start is meant for. Before the start is counted, other access nodes are
-//! asked: the configured peers, and those that the folder itself knows. So a copied folder is recognized even without
-//! configured peers.
+//! Checks that a directory is the one that this start is meant for. Before the start is counted, other access nodes are
+//! asked: the configured peers, and those that the directory itself knows. So a copied directory is recognized even
+//! without configured peers.
 
 use std::time::Duration;
 
@@ -16,16 +16,16 @@ use crate::error::MetaError;
 use crate::identity::{Identity, random_mark};
 use crate::log::{Opened, Payload};
 
-/// Longest wait for the peers. A peer that does not answer is no reason to refuse the folder.
+/// Longest wait for the peers. A peer that does not answer is no reason to reject the directory.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Refuses the folder when a configured peer says that it belongs to another cluster or node, or is a copy.
+/// Rejects the directory when a configured peer says that it belongs to another cluster or node, or is a copy.
 pub(super) async fn ask_peers(identity: &Identity, options: &MemberOptions) -> Result<(), MetaError> {
     let start = identity.next_start(random_mark()?);
     ask(identity, options, &start, &options.peers).await
 }
 
-/// Refuses the folder in the same way, by its own catalog and the nodes in it. Returns the data nodes that it asked.
+/// Rejects the directory in the same way, by its own catalog and the nodes in it. Returns the data nodes that it asked.
 pub(super) async fn ask_known(
     identity: &Identity,
     options: &MemberOptions,
@@ -40,7 +40,7 @@ pub(super) async fn ask_known(
     if let Some(reason) = witnesses.ask(identity.cluster, &options.channels).await {
         return Err(refused(options, &format!("cannot be used: {reason}")));
     }
-    // These include the node's own last address: if the folder was copied, the original may still run there.
+    // These include the node's own last address: if the directory was copied, the original may still run there.
     let known = catalog.access_nodes().map(|node| node.address.clone());
     let addresses: Vec<String> = known.filter(|address| !options.peers.contains(address)).collect();
     ask(identity, options, &start, &addresses).await.map(|()| witnesses)
@@ -73,10 +73,10 @@ async fn ask(
 }
 
 fn refused(options: &MemberOptions, reason: &str) -> MetaError {
-    MetaError::Identity(format!("data folder {} {reason}", options.directory.join("meta").display()))
+    MetaError::Identity(format!("data directory {} {reason}", options.directory.join("meta").display()))
 }
 
-/// A reason against the folder in a peer's answer, if there is one.
+/// A reason against the directory in a peer's answer, if there is one.
 fn contradiction(
     identity: &Identity,
     options: &MemberOptions,
@@ -105,7 +105,7 @@ fn other_name(known: Option<&str>, name: &str) -> Option<String> {
     Some(format!("belongs to node \"{known}\", this process was started as \"{name}\""))
 }
 
-/// The catalog from the folder's image and log. All commands count, since the ids of nodes depend on chunks.
+/// The catalog from the directory's Raft snapshot and log. All commands count, since the ids of nodes depend on chunks.
 fn access_catalog(opened: &Opened) -> Catalog {
     let image = opened.images.saved().unwrap_or_default();
     let mut catalog = image.catalog.clone();
@@ -114,7 +114,7 @@ fn access_catalog(opened: &Opened) -> Catalog {
         if let Payload::Command(bytes) = &entry.payload
             && let Some(proposal) = Proposal::decode(bytes)
         {
-            // A command that was refused then is refused again.
+            // A command that was rejected then is rejected again.
             let _ = catalog.apply_proposal(entry.id.index, proposal);
         }
     }
@@ -130,7 +130,7 @@ mod tests {
     use crate::identity::Stage;
 
     #[test]
-    fn a_folder_is_refused_when_a_peer_knows_it_for_anothers() {
+    fn peers_reject_another_nodes_directory() {
         let identity = Identity::new(ClusterId(7), NodeId(2), Stage::Settled);
         let status = |cluster: u128, objection: &str| {
             let node = wire::Node { id: 2, name: "an2".to_owned(), ..wire::Node::default() };

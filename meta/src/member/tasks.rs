@@ -75,7 +75,7 @@ impl Shared {
             };
             match announced {
                 Ok(()) => return Ok(()),
-                Err(Refusal::Unavailable(reason)) => debug!(reason, "the cluster has not heard of this start yet"),
+                Err(Refusal::Unavailable(reason)) => debug!(reason, "could not announce this start to the cluster yet"),
                 Err(refusal) => return Err(MetaError::Refused(refusal)),
             }
             tokio::time::sleep(ANNOUNCE_AGAIN).await;
@@ -120,7 +120,7 @@ impl Shared {
             let commands = vec![Command::JoinNode(self.join_command()), setting, Catalog::place_by_shard(), version];
             match propose(group, Command::Batch(commands)).await? {
                 Reply::Batch(replies) if replies.first() == Some(&Reply::Node(identity.node)) => {}
-                reply => return Err(Refusal::Protocol(format!("the founder's join came to {reply:?}"))),
+                reply => return Err(Refusal::Protocol(format!("unexpected reply to the first join: {reply:?}"))),
             }
         }
         propose(group, start.clone()).await.map(|_| ())
@@ -147,7 +147,7 @@ fn unavailable(failure: Failure) -> Refusal {
 struct Reporter {
     group: Group,
     cluster: ClusterId,
-    /// The member's folder, for its disk's figures.
+    /// The member's directory, for its disk's figures.
     folder: PathBuf,
     channels: Channels,
     heartbeat: Duration,
@@ -269,10 +269,10 @@ impl Discovery {
     }
 
     /// All addresses that may know more: the peers, the members, and the access nodes in the catalog. This includes the
-    /// node's own last address if it has changed, since a process may run there on a copy of the folder.
+    /// node's own last address if it has changed, since a process may run there on a copy of the directory.
     fn addresses(&self) -> Vec<String> {
         let mut addresses = self.options.peers.clone();
-        // After a start the catalog lacks all entries since its last image, until a leader has committed them again.
+        // After a start the catalog lacks all entries since its last snapshot, until a leader has committed them again.
         let members = self.group.membership();
         let members = members.voters.union(&members.learners).filter(|member| **member != self.group.node().0);
         addresses.extend(members.filter_map(|member| self.group.address_of(NodeId(*member))));
@@ -310,7 +310,7 @@ impl Discovery {
             return Ok(());
         }
         if status.cluster_id != own {
-            return Err(format!("this folder is of cluster {own}, but {peer} is of cluster {}", status.cluster_id));
+            return Err(format!("this directory is of cluster {own}, but {peer} is of cluster {}", status.cluster_id));
         }
         if !status.objection.is_empty() {
             return Err(status.objection.clone());

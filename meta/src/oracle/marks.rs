@@ -1,4 +1,4 @@
-//! The marks of the leader's rounds, from the oracle until they are in the log (R33).
+//! The time index entries of the leader's rounds, from the oracle until they are in the Raft log (R33).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{MutexGuard, PoisonError};
@@ -14,33 +14,33 @@ use crate::catalog::Proposal;
 use crate::catalog::TimeMarks;
 use crate::raft::{Failure, Group, Leadership};
 
-/// Shortest time between two entries with marks.
+/// Shortest time between two Raft entries that extend the time index.
 const LOG_PAUSE: Duration = Duration::from_secs(1);
 /// Longest wait for such an entry, or for a round of the leader's own.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after such a round has failed.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
-/// Most marks that wait while the log takes none: those of a busy hour.
+/// Most time index entries that wait while the log takes none: those of a busy hour.
 const UNLOGGED_MAX: usize = 36_000;
-/// Most marks in one entry: 1,024 x 24 bytes = 24 KiB.
+/// Most time index entries in one Raft entry: 1,024 x 24 bytes = 24 KiB.
 const ENTRY_MARKS_MAX: usize = 1024;
-/// Free space below which a member's disk is spared the marks. Its log takes to the reserve at half of this.
+/// Free space below which a member's disk is spared the time index. Its log uses the reserve at half of this.
 const FREE_BYTES_MIN: u64 = 8 << 20;
 
-/// The marks that the log does not have yet. Pure.
+/// The time index entries that the log does not have yet. Pure.
 #[derive(Debug, Default)]
 pub(super) struct Unlogged {
-    /// The last mark, logged or not, with the term of leadership that made it.
+    /// The last entry, logged or not, with the term of leadership that made it.
     last: Option<(Leadership, TimeMark)>,
     marks: VecDeque<TimeMark>,
-    /// Snapshot of a waiting mark before which marks may be lost: those of an earlier leader, or too many of our own.
+    /// Snapshot of a waiting entry before which entries may be lost: those of an earlier leader, or too many of ours.
     gap_before: Option<Ts>,
     /// Nodes whose disks are nearly full.
     full: BTreeSet<NodeId>,
 }
 
 impl Unlogged {
-    /// Adds the mark of a round. It replaces a waiting mark of the same period.
+    /// Adds the entry of a round. It replaces a waiting entry of the same period.
     pub(super) fn push(&mut self, leadership: Leadership, mark: TimeMark) {
         if self.last_of(leadership).is_none() {
             self.marks.clear();
@@ -62,7 +62,7 @@ impl Unlogged {
         self.last.filter(|(of, _)| *of == leadership).map(|(_, mark)| mark)
     }
 
-    /// The oldest waiting marks, and whether they follow a gap.
+    /// The oldest waiting entries, and whether they follow a gap.
     fn oldest(&self, count: usize) -> (Vec<TimeMark>, bool) {
         (self.marks.iter().take(count).copied().collect(), self.gap_before.is_some())
     }
@@ -74,7 +74,7 @@ impl Unlogged {
 }
 
 impl Timestamps {
-    /// The mark of the state at `time`, logged or not. The caller has had this member's leadership confirmed.
+    /// The time index entry for `time`, logged or not. The caller has had this member's leadership confirmed.
     pub(crate) async fn mark_at(&self, group: &Group, time: TimeUs) -> Result<Result<TimeMark, NoMark>, Failure> {
         if group.leadership().and_then(|leadership| self.unlogged().last_of(leadership)).is_none() {
             self.next().await?;
@@ -82,9 +82,9 @@ impl Timestamps {
         Ok(self.all_marks(group).at(time, now()))
     }
 
-    /// The marks, logged or not.
+    /// The time index, with the entries that are not logged yet.
     pub(crate) fn all_marks(&self, group: &Group) -> TimeMarks {
-        // The waiting marks are read first, since they leave only after the catalog has them.
+        // The waiting entries are read first, since they leave only after the catalog has them.
         let (unlogged, follows_gap) = self.unlogged().oldest(UNLOGGED_MAX);
         let mut marks = group.read(|state| state.catalog.logged_marks());
         marks.append(&unlogged, follows_gap);
@@ -121,7 +121,7 @@ impl Timestamps {
         }
     }
 
-    /// Logs the waiting marks. An idle oracle has none.
+    /// Logs the waiting entries. An idle oracle has none.
     pub(super) async fn log_marks(&self, group: &Group) {
         loop {
             if self.unlogged().marks.is_empty() {
@@ -135,7 +135,7 @@ impl Timestamps {
         }
     }
 
-    /// Whether a quorum can take marks without its reserve, which must last for the entries that the group needs.
+    /// Whether a quorum can log the index without its reserve, which must last for the entries that the group needs.
     fn has_space(&self, group: &Group) -> bool {
         let voters = group.membership().voters;
         let full = self.unlogged().full.iter().filter(|node| voters.contains(&node.0)).count();
@@ -155,7 +155,7 @@ impl Timestamps {
         let proposal = Proposal::once(command);
         match tokio::time::timeout(STEP_TIMEOUT, group.propose(&proposal)).await {
             Ok(Ok(_)) => self.unlogged().forget_upto(upto),
-            failed => debug!(?failed, "marks not logged yet"),
+            failed => debug!(?failed, "could not log time index entries yet"),
         }
     }
 
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_that_the_log_does_not_take_are_bounded_and_leave_a_gap() {
+    fn unlogged_entries_are_bounded_and_leave_a_gap() {
         let mut unlogged = Unlogged::default();
         unlogged.push(term(1), mark(0));
         unlogged.forget_upto(Ts(0));

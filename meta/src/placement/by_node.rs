@@ -8,7 +8,7 @@ use meridian_proto::NodeId;
 
 use super::{Candidate, Placement, Problem};
 
-/// Places every slot. Existing places are kept, and missing copies go to the emptiest nodes.
+/// Places every slot. Existing places are kept, and missing replicas go to the emptiest nodes.
 #[must_use]
 pub fn place(problem: &Problem, previous: &Placement) -> Placement {
     let mut draft = Draft::new(problem, previous);
@@ -76,7 +76,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The best node for a further copy of a slot: in another zone, and with the fewest slots for its weight.
+    /// The best node for a further replica of a slot: in another zone, and with the fewest slots for its weight.
     fn pick_node(&self, slot: usize) -> Option<usize> {
         let taken = &self.slots[slot];
         (0..self.candidates.len()).filter(|node| !taken.contains(node)).min_by_key(|&node| {
@@ -92,13 +92,13 @@ impl<'a> Draft<'a> {
         count as u64 * 1_000_000 / u64::from(self.candidates[node].weight.max(1))
     }
 
-    /// Whether a copy of the slot other than `except` is in the zone of `node`.
+    /// Whether a replica of the slot other than `except` is in the zone of `node`.
     fn shares_zone(&self, slot: usize, node: usize, except: usize) -> bool {
         let zone = self.candidates[node].zone;
         zone.is_some() && self.slots[slot].iter().any(|other| *other != except && self.candidates[*other].zone == zone)
     }
 
-    /// Moves copies into unused zones, then from full nodes to empty ones.
+    /// Moves replicas into unused zones, then from full nodes to empty ones.
     fn level_copies(&mut self) {
         for slot in 0..self.slots.len() {
             while let Some((source, target)) = self.pick_other_zone(slot) {
@@ -141,7 +141,7 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Swaps primaries with their backups as long as this evens out the spread.
+    /// Swaps primaries with other replicas as long as this evens out the spread.
     fn level_primaries(&mut self) {
         let mut has_changed = true;
         while std::mem::take(&mut has_changed) {

@@ -1,14 +1,14 @@
-//! Gives slots their copies, and evens the copies out over zones, shards and nodes.
+//! Gives slots their replicas, and evens the replicas out over zones, shards and nodes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
 use super::draft::{CHOICES_MAX, Draft};
 
-/// The copies that may move.
+/// The replicas that may move.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Movable {
-    /// Copies that the previous placement lacks.
+    /// Replicas that the previous placement lacks.
     New,
     All,
 }
@@ -23,7 +23,7 @@ impl Draft<'_> {
         }
     }
 
-    /// The best node for a further copy: in another zone, with the emptiest shard, and with the fewest common slots.
+    /// The best node for a further replica: in another zone, with the emptiest shard, and with the fewest common slots.
     fn pick_node(&self, slot: usize) -> Option<usize> {
         let (taken, mut best, mut equals) = (&self.slots[slot], (true, true, usize::MAX), Vec::new());
         for (node, of) in self.candidates.iter().enumerate() {
@@ -44,7 +44,7 @@ impl Draft<'_> {
         })
     }
 
-    /// Moves copies that share a zone into unused zones. Returns whether any has moved.
+    /// Moves replicas that share a zone into unused zones. Returns whether any has moved.
     pub(super) fn spread_over_zones(&mut self) -> bool {
         let zones: BTreeSet<Option<usize>> = self.open.iter().map(|node| self.candidates[*node].zone).collect();
         let mut has_moved = false;
@@ -61,18 +61,18 @@ impl Draft<'_> {
         let (nodes, is_open) = (&self.slots[slot], |node: usize| self.candidates[node].is_open);
         let twins = nodes.iter().copied().filter(|&node| is_open(node) && self.shares_zone(slot, node, node));
         let source = twins.max_by_key(|&node| self.copies_beside(slot, node))?;
-        // With more copies than zones every slot gets here, so it must not cost a search of all nodes.
+        // With more replicas than zones every slot gets here, so it must not cost a search of all nodes.
         zones.iter().find(|zone| zone.is_none() || nodes.iter().all(|node| self.candidates[*node].zone != **zone))?;
         let target = self.pick_node(slot).filter(|&node| is_open(node) && !self.shares_zone(slot, node, node))?;
         Some((source, target))
     }
 
-    /// Evens out shards, or else nodes. Returns whether any copy has moved.
+    /// Evens out shards, or else nodes. Returns whether any replica has moved.
     pub(super) fn level_copies(&mut self, movable: Movable) -> bool {
         self.level_shards(movable) || self.level_nodes(movable)
     }
 
-    /// The fullest shards give first. Otherwise a shard could give one copy away and get another one later.
+    /// The fullest shards give first. Otherwise a shard could give one replica away and get another one later.
     fn level_shards(&mut self, movable: Movable) -> bool {
         let (mut above, mut has_moved) = (usize::MAX, false);
         loop {
@@ -88,7 +88,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Takes one copy from each shard that has `level` copies, always from the fullest node first.
+    /// Takes one replica from each shard that has `level` replicas, always from the fullest node first.
     fn lower_shards(&mut self, level: usize, targets: &[usize], movable: Movable) -> bool {
         let first = |node: usize| (self.fullness(node), node, self.nodes[node].shards.start);
         let (mut queue, mut has_moved): (BinaryHeap<_>, _) = (self.sources(movable).map(first).collect(), false);
@@ -104,7 +104,7 @@ impl Draft<'_> {
         has_moved
     }
 
-    /// Shards may differ by one copy. This keeps the fuller ones from gathering on some of the nodes.
+    /// Shards may differ by one replica. This keeps the fuller ones from gathering on some of the nodes.
     fn level_nodes(&mut self, movable: Movable) -> bool {
         let entry = |draft: &Self, node: usize| (draft.fullness_after_giving(node), node);
         let mut queue: BinaryHeap<_> = self.sources(movable).map(|node| entry(self, node)).collect();
@@ -129,7 +129,7 @@ impl Draft<'_> {
         has_moved
     }
 
-    /// The best (slot, target) for a move from a shard to one that has at least `gap` copies less.
+    /// The best (slot, target) for a move from a shard to one that has at least `gap` fewer replicas.
     fn pick_move(
         &self,
         source: usize,
@@ -155,7 +155,7 @@ impl Draft<'_> {
         choices.into_iter().min().map(|(_, Reverse(slot), target)| (slot, target))
     }
 
-    /// The nodes with a copy that may move.
+    /// The nodes with a replica that may move.
     fn sources(&self, movable: Movable) -> impl Iterator<Item = usize> {
         self.open.iter().copied().filter(move |node| match movable {
             Movable::New => self.nodes[*node].new_count > 0,

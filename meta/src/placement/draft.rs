@@ -15,9 +15,9 @@ pub(super) const CHOICES_MAX: usize = 64;
 
 pub(super) struct Draft<'a> {
     pub candidates: &'a [Candidate],
-    /// The nodes that may give and take copies.
+    /// The nodes that may give and take replicas.
     pub open: Vec<usize>,
-    /// Number of copies that each slot must have.
+    /// Number of replicas that each slot must have.
     pub copy_count: usize,
     pub slots: Vec<Vec<usize>>,
     pub shards: Vec<Shard>,
@@ -36,7 +36,7 @@ pub(super) struct Tally {
     pub shards: Range<usize>,
     pub copy_count: usize,
     pub primary_count: usize,
-    /// Number of copies that the previous placement did not have on the node.
+    /// Number of replicas that the previous placement did not have on the node.
     pub new_count: usize,
     weight: usize,
     /// Number of slots in common with each other node. It stays empty until there is one, as most groups are tiny.
@@ -80,9 +80,9 @@ impl<'a> Draft<'a> {
         self.insert(slot, self.slots[slot].len(), node);
     }
 
-    /// Moves a copy. It keeps its role.
+    /// Moves a replica. It keeps its role.
     pub fn replace(&mut self, slot: usize, source: usize, target: usize) {
-        let at = self.slots[slot].iter().position(|node| *node == source).expect("the source has a copy");
+        let at = self.slots[slot].iter().position(|node| *node == source).expect("the source has a replica");
         self.slots[slot].remove(at);
         let shard = self.shard_of(slot, source);
         let held = &mut self.shards[shard].slots;
@@ -91,9 +91,9 @@ impl<'a> Draft<'a> {
         self.insert(slot, at, target);
     }
 
-    /// Makes a backup the primary.
+    /// Makes a replica the primary.
     pub fn promote(&mut self, slot: usize, backup: usize) {
-        let at = self.slots[slot].iter().position(|node| *node == backup).expect("the backup has a copy");
+        let at = self.slots[slot].iter().position(|node| *node == backup).expect("the new primary has a replica");
         self.count_primary(slot, self.slots[slot][0], -1);
         self.count_primary(slot, backup, 1);
         self.slots[slot].swap(0, at);
@@ -106,7 +106,7 @@ impl<'a> Draft<'a> {
         self.slots[slot].insert(at, node);
     }
 
-    /// Counts a copy that comes or goes. The slot lists only its other copies meanwhile.
+    /// Counts an added or removed replica. The slot lists only its other replicas meanwhile.
     fn count(&mut self, slot: usize, node: usize, is_primary: bool, change: isize) {
         shift(&mut self.nodes[node].copy_count, change);
         if self.is_new(slot, node) {
@@ -134,7 +134,7 @@ impl<'a> Draft<'a> {
         tally.shards.start + slot % tally.weight
     }
 
-    /// Number of copies on the shard that a slot has, or would have, on a node.
+    /// Number of replicas on the shard that a slot has, or would have, on a node.
     pub fn copies_beside(&self, slot: usize, node: usize) -> usize {
         self.shards[self.shard_of(slot, node)].slots.len()
     }
@@ -159,7 +159,7 @@ impl<'a> Draft<'a> {
         WHOLE / (self.nodes[node].weight * self.nodes[partner].weight) as i64
     }
 
-    /// The change of the weighted sum of all squared numbers of common slots, if `target` gets a copy from `source`.
+    /// The change of the weighted sum of all squared numbers of common slots, if `target` gets a replica from `source`.
     pub fn crowding(&self, slot: usize, source: Option<usize>, target: usize) -> i64 {
         let mut change = 0;
         for &other in &self.slots[slot] {
@@ -172,18 +172,18 @@ impl<'a> Draft<'a> {
         change
     }
 
-    /// Whether the previous placement lacks this copy. Such a copy has no data yet, so it moves for free.
+    /// Whether the previous placement lacks this replica. Such a replica has no data yet, so it moves for free.
     pub fn is_new(&self, slot: usize, node: usize) -> bool {
         self.previous.get(slot).is_none_or(|nodes| !nodes.contains(&self.candidates[node].node))
     }
 
-    /// Whether a copy of the slot other than `except` is in the zone of `node`.
+    /// Whether a replica of the slot other than `except` is in the zone of `node`.
     pub fn shares_zone(&self, slot: usize, node: usize, except: usize) -> bool {
         let zone = self.candidates[node].zone;
         zone.is_some() && self.slots[slot].iter().any(|other| *other != except && self.candidates[*other].zone == zone)
     }
 
-    /// Whether a copy can move without costing its slot a node or a zone.
+    /// Whether a replica can move without costing its slot a node or a zone.
     pub fn can_move(&self, slot: usize, source: usize, target: usize) -> bool {
         !self.slots[slot].contains(&target)
             && (!self.shares_zone(slot, target, source) || self.shares_zone(slot, source, source))
@@ -191,5 +191,5 @@ impl<'a> Draft<'a> {
 }
 
 fn shift(count: &mut usize, change: isize) {
-    *count = count.checked_add_signed(change).expect("only a counted copy goes");
+    *count = count.checked_add_signed(change).expect("only a counted replica is removed");
 }

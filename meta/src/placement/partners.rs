@@ -1,5 +1,5 @@
-//! Gives each node many partners: nodes with which it has slots in common. A lost node is repaired from its partners.
-//! Two backups change places at a time, between the same two shards, so that no count of copies or primaries changes.
+//! Gives each node many partners: nodes with which it shares slots. A lost node is repaired from its partners. Two
+//! non-primary replicas swap at a time, between the same two shards, so no replica or primary count changes.
 
 use super::draft::{CHOICES_MAX, Draft};
 
@@ -7,7 +7,7 @@ use super::draft::{CHOICES_MAX, Draft};
 const UNEVEN_FACTOR_MAX: i64 = 2;
 
 impl Draft<'_> {
-    /// Parts nodes that have too many slots in common. Returns whether any copy has moved.
+    /// Parts nodes that have too many slots in common. Returns whether any replica has moved.
     pub(super) fn mix_partners(&mut self) -> bool {
         if self.copy_count < 2 {
             return false;

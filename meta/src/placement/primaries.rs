@@ -1,4 +1,4 @@
-//! Evens out primaries over shards and nodes. Primaries only change roles with their backups, so no data moves.
+//! Evens out primaries over shards and nodes. Primaries only change roles with other replicas, so no data moves.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -50,8 +50,8 @@ impl Draft<'_> {
         has_changed
     }
 
-    /// The shortest chain of (slot, backup) from a shard to one with at least two primaries less; empty without one.
-    /// A failed search marks its shards, since a search from a shard that is no fuller would fail there too.
+    /// The shortest chain of (slot, replica) from a shard to one with at least two primaries less; empty without one. A
+    /// failed search marks its shards, since a search from a shard that is no fuller would fail there too.
     fn find_chain(&self, source: usize, is_dead_end: &mut [bool]) -> Vec<(usize, usize)> {
         let (mut links, mut queue) = (BTreeMap::from([(source, None)]), VecDeque::from([source]));
         while let Some(shard) = queue.pop_front() {
@@ -72,7 +72,7 @@ impl Draft<'_> {
         Vec::new()
     }
 
-    /// The (slot, backup) pairs by which a shard can give up a primary.
+    /// The (slot, replica) pairs by which a shard can give up a primary.
     fn successors(&self, shard: usize) -> impl Iterator<Item = (usize, usize)> {
         let slots = self.shards[shard].slots.iter().copied();
         let led = slots.filter(move |&slot| self.shard_of(slot, self.slots[slot][0]) == shard);

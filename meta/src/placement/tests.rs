@@ -86,7 +86,7 @@ fn check_life(mut problem: Problem) {
     }
 }
 
-/// The copies that each node sends and receives in the repair of `lost`.
+/// The replicas that each node sends and receives in the repair of `lost`.
 fn repair(problem: &Problem, before: &Placement, lost: NodeId) -> [BTreeMap<NodeId, usize>; 2] {
     let mut fewer = problem.clone();
     fewer.candidates.retain(|of| of.node != lost);
@@ -163,7 +163,7 @@ fn placements_of_the_former_rule_become_even() {
 }
 
 #[test]
-fn a_node_that_is_down_moves_no_copy() {
+fn a_node_that_is_down_moves_no_replica() {
     let mut problem = cluster(9, &[2, 4, 3], 0, 8, 2);
     let before = place(&problem, &vec![]);
     problem.candidates[4].is_open = false;
@@ -235,7 +235,7 @@ fn a_single_slot_goes_to_the_node_with_the_least_of_other_groups() {
 }
 
 #[test]
-fn a_new_node_gets_its_share_of_copies_and_of_primaries() {
+fn a_new_node_gets_its_share_of_replicas_and_primaries() {
     let before = place(&problem(&[(4, 1), (5, 1), (6, 1)], 16, 2), &vec![]);
     let after = place(&problem(&[(4, 1), (5, 1), (6, 1), (7, 1)], 16, 2), &before);
     assert_eq!(after.iter().filter(|nodes| nodes.contains(&NodeId(7))).count(), 8);
@@ -243,7 +243,7 @@ fn a_new_node_gets_its_share_of_copies_and_of_primaries() {
 }
 
 #[test]
-fn copies_move_apart_when_nodes_get_zones() {
+fn replicas_move_apart_when_nodes_get_zones() {
     let mut problem = problem(&[(4, 1), (5, 1), (6, 1), (7, 1)], 16, 2);
     let before = place(&problem, &vec![]);
     problem.candidates.iter_mut().for_each(|candidate| candidate.zone = Some(candidate.node.0 as usize / 2));

@@ -23,7 +23,7 @@ use super::{Applied, TypeConfig, to_entry_id, to_raft_id};
 use crate::catalog::{Answer, Catalog, History, LeaderMark, Proposal};
 use crate::log::{CatalogImage, EntryId, Images, Members};
 
-/// Pause between two attempts to save an image on a full disk.
+/// Pause between two attempts to save a snapshot on a full disk.
 const WAIT_FOR_SPACE: Duration = Duration::from_secs(1);
 
 type Result<T> = std::result::Result<T, StorageError<u64>>;
@@ -82,7 +82,7 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Starts from the state in the image.
+    /// Starts from the state in the snapshot.
     pub(super) fn new(images: Images, book: AddressBook) -> Self {
         let state = images.saved().as_deref().map(State::from_image).unwrap_or_default();
         learn_all(&state.catalog, &book);
@@ -95,7 +95,7 @@ impl Machine {
         Arc::clone(&self.published)
     }
 
-    /// Saves an image. Waits while the disk is full; the log is kept meanwhile.
+    /// Saves a snapshot. Waits while the disk is full; the log is kept meanwhile.
     async fn save(&self, image: &Arc<CatalogImage>) -> Result<()> {
         let failed = |error: AnyError| StorageError::from(StorageIOError::write_snapshot(None, error));
         let mut is_waiting = false;
@@ -106,7 +106,7 @@ impl Machine {
                 Ok(()) => return Ok(()),
                 Err(error) if error.is_disk_full() => {
                     if !std::mem::replace(&mut is_waiting, true) {
-                        warn!(%error, "the image of the catalog waits for space");
+                        warn!(%error, "the Raft snapshot waits for disk space");
                     }
                     tokio::time::sleep(WAIT_FOR_SPACE).await;
                 }
@@ -198,7 +198,7 @@ fn learn_all(catalog: &Catalog, book: &AddressBook) {
     }
 }
 
-/// An image in openraft's form.
+/// A Raft snapshot in openraft's form.
 pub(super) fn to_snapshot(image: Arc<CatalogImage>) -> Snapshot<TypeConfig> {
     let last = image.last.unwrap_or_default();
     let membership = to_raft_membership(image.members.clone());
@@ -214,7 +214,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>> {
         let image = Arc::new(self.published.read(State::image));
         self.save(&image).await?;
-        info!(task = "catalog image", version = %image.catalog.version(), "saved an image of the catalog");
+        info!(task = "catalog image", version = %image.catalog.version(), "saved a Raft snapshot");
         Ok(to_snapshot(image))
     }
 }

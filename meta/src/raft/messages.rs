@@ -43,8 +43,8 @@ struct BallotMessage {
 
 /// The sender and the target of a message. The sender's address is included because a member may have moved when the
 /// catalog cannot be changed. The target is named because another member may now be at its address, whose answers must
-/// not count as the target's. Both are named with their start, so that a copied folder can neither send nor answer as
-/// its member.
+/// not count as the target's. Both are named with their start, so that a copied directory can neither send nor answer
+/// as its member.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct EnvelopeMessage {
     #[prost(uint64, tag = "1")]
@@ -53,7 +53,7 @@ pub(super) struct EnvelopeMessage {
     pub address: String,
     #[prost(uint64, tag = "3")]
     pub target: u64,
-    /// The sender's start. Absent in messages of releases without start marks.
+    /// The sender's start. Absent in messages of releases without start nonces.
     #[prost(message, optional, tag = "4")]
     pub start: Option<wire::Start>,
     /// The last start of the target that the sender's catalog knows.
@@ -147,23 +147,23 @@ struct SnapshotMessage {
     envelope: Option<EnvelopeMessage>,
     #[prost(message, optional, tag = "2")]
     vote: Option<BallotMessage>,
-    /// A whole image, from a leader that still runs 0.1.0.
+    /// A whole snapshot, from a leader that still runs 0.1.0.
     #[prost(bytes = "vec", optional, tag = "3")]
     whole: Option<Vec<u8>>,
-    /// A piece of an image, encoded as on disk.
+    /// A part of a snapshot, encoded as on disk.
     #[prost(bytes = "vec", tag = "4")]
     piece: Vec<u8>,
 }
 
-/// The image that a leader is sending.
+/// The Raft snapshot that a leader is sending.
 #[derive(Default)]
 pub(super) struct ArrivingImage(Arc<Mutex<ImageDecoder>>);
 
 impl ArrivingImage {
-    /// Adds a piece, and returns the image after its last one. After an error the leader starts again.
+    /// Adds a part, and returns the snapshot after its last one. After an error the leader starts again.
     async fn add(&self, message: SnapshotMessage) -> Result<Option<CatalogImage>, Refusal> {
         let decoder = Arc::clone(&self.0);
-        // After the last piece the whole catalog is validated, which would hold up the heartbeats on this thread.
+        // After the last part the whole catalog is validated, which would hold up the heartbeats on this thread.
         let decoded = tokio::task::spawn_blocking(move || match message.whole {
             Some(whole) => CatalogImage::decode_v1(&whole).map(Some),
             None => decoder.lock().unwrap_or_else(PoisonError::into_inner).add(&message.piece),
@@ -250,7 +250,7 @@ pub(super) fn decode_vote_answer(body: &[u8]) -> Option<VoteResponse<u64>> {
     Some(VoteResponse { vote: ballot(answer.vote)?, vote_granted: answer.granted, last_log_id: last })
 }
 
-/// The message for a piece of an image. Only the last piece gets an answer with a body.
+/// The message for a part of a snapshot. Only the last part gets an answer with a body.
 pub(super) fn encode_snapshot(envelope: EnvelopeMessage, vote: &Ballot, piece: Vec<u8>) -> Vec<u8> {
     SnapshotMessage { envelope: Some(envelope), vote: Some(ballot_message(vote)), whole: None, piece }.encode_to_vec()
 }
@@ -340,7 +340,7 @@ async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<Handled, Re
     let Ok(message) = VoteMessage::decode(body) else { return malformed() };
     let Some(vote) = ballot(message.vote) else { return malformed() };
     if message.is_invited {
-        // A voter refuses all candidates while it hears its leader. It leaves that leader by entering the candidate's
+        // A voter rejects all candidates while it hears its leader. It leaves that leader by entering the candidate's
         // term with a vote for nobody, since no node has the id 0. Raft allows any member to raise its term.
         let nobody = Ballot::new(vote.leader_id.term, 0);
         let empty = AppendEntriesRequest { vote: nobody, prev_log_id: None, entries: Vec::new(), leader_commit: None };

@@ -48,7 +48,7 @@ impl Expelled {
         });
     }
 
-    /// Notes an answer of another member. A catalog refusal in it is an objection to this process's start.
+    /// Notes an answer of another member. A catalog rejection in it is an objection to this process's start.
     pub(super) fn note_answer(&self, status: &tonic::Status) {
         if let Refusal::Catalog { message, .. } = Refusal::from_status(status.clone()) {
             self.note(message);
@@ -71,7 +71,7 @@ pub(super) struct Network {
     pub(super) address: String,
     pub(super) published: Arc<Published>,
     pub(super) expelled: Expelled,
-    /// Whether this member leads but rests, so that another one is elected.
+    /// Whether this member leads but pauses, so that another one is elected.
     pub(super) is_resting: Arc<AtomicBool>,
     /// The term for which the last leader has invited this member to stand.
     pub(super) invited_term: Arc<AtomicU64>,
@@ -145,11 +145,11 @@ impl Peer {
         }
     }
 
-    /// Refuses to send while this leader rests. Followers take every message for a sign that the leader works. Stopping
-    /// only the heartbeats is not enough, since Raft repeats entries that were not answered.
+    /// Refuses to send while this leader pauses. Followers take every message for a sign that the leader works.
+    /// Stopping only the heartbeats is not enough, since Raft repeats entries that were not answered.
     fn check_awake(&self) -> Result<(), Unreachable> {
         if self.network.is_resting.load(Ordering::Acquire) {
-            return Err(Unreachable::new(&AnyError::error("this leader rests")));
+            return Err(Unreachable::new(&AnyError::error("this leader is stepping down")));
         }
         Ok(())
     }
@@ -207,7 +207,7 @@ impl RaftNetwork<TypeConfig> for Peer {
                 let body = messages::encode_snapshot(self.envelope(), &vote, piece);
                 answer = self.send(messages::SNAPSHOT, body, option.hard_ttl()).await?;
             }
-            info!(to = self.node, pieces, bytes, "sent an image of the catalog");
+            info!(to = self.node, pieces, bytes, "sent a Raft snapshot");
             Ok::<_, tonic::Status>(answer)
         };
         let answer = tokio::select! {

@@ -27,7 +27,7 @@ fn build() -> (tempfile::TempDir, RaftStorage, Machine) {
 /// Runs the suite without `get_initial_state_membership_from_log_and_sm`. That test appends entry 3 after entry 1, but
 /// our log accepts no gaps, as openraft's own rules for a log storage demand.
 #[tokio::test]
-async fn the_store_keeps_what_openraft_asks_of_one() {
+async fn the_store_passes_the_openraft_suite() {
     type Ours = Suite<TypeConfig, RaftStorage, Machine, Builder, tempfile::TempDir>;
     macro_rules! check {
         ($($name:ident),* $(,)?) => {
@@ -76,7 +76,7 @@ async fn the_store_keeps_what_openraft_asks_of_one() {
 }
 
 #[test]
-fn answers_of_a_peer_that_are_no_answers_are_refused() {
+fn malformed_peer_answers_are_rejected() {
     for length in 0..64 {
         let bytes: Vec<u8> = (0..length).map(|n| (n * 71 + 13) as u8).collect();
         // Decoding arbitrary bytes must never panic, whatever the type.
@@ -90,7 +90,7 @@ fn answers_of_a_peer_that_are_no_answers_are_refused() {
 }
 
 #[test]
-fn an_address_that_fails_goes_last_and_the_next_word_of_it_first() {
+fn failed_addresses_go_last_and_reported_ones_first() {
     let book = AddressBook::default();
     book.set(1, "old");
     book.set(1, "new");

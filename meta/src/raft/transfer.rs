@@ -26,7 +26,7 @@ impl Group {
         };
         let address = self.address_of(NodeId(successor)).unwrap_or_default();
         if let Err(status) = self.0.network.peer(successor, address).invite(leadership.term, CATCH_UP_WAIT).await {
-            debug!(successor, error = %status.message(), "no answer to the invitation");
+            debug!(successor, error = %status.message(), "no answer to the leadership transfer");
         }
         let mut metrics = self.0.raft.metrics();
         let elected = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|node| node != self.node().0));

@@ -1,4 +1,4 @@
-//! Admits nodes with empty folders: new ones, and data nodes whose disks were lost.
+//! Admits nodes with empty directories: new ones, and data nodes whose disks were lost.
 
 use std::time::Duration;
 

@@ -34,7 +34,7 @@ fn status(
     mut damaged: Vec<wire::DamagedCopy>,
     large_chunks: &[ChunkId],
 ) -> wire::PlacementStatus {
-    // The last report of a dead node may name replicas that were replaced since.
+    // The last heartbeat of a dead node may name replicas that were replaced since.
     damaged.retain(|copy| {
         catalog
             .any_chunk(ChunkId(copy.chunk))

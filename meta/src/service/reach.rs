@@ -53,7 +53,7 @@ impl Running {
         }
     }
 
-    /// A primary that takes no connections hears no backup. It must not remove those that will replace it (R7).
+    /// A primary that takes no connections hears no other replica. It must not remove those that will replace it (R7).
     pub(super) async fn check_reach(&self, node: NodeId) -> Result<(), Refusal> {
         match self.unless_isolated(node, self.call_back(node, true).await) {
             Reach::Fine => Ok(()),

@@ -7,7 +7,7 @@ use tracing::warn;
 use super::Running;
 
 impl Running {
-    /// Warns once for each start of a node, before its report replaces the last one.
+    /// Warns once for each start of a node, before its heartbeat replaces the last one.
     pub(super) fn compare_time_zone_rules(&self, report: &wire::NodeReport) {
         let (node, theirs, ours) = (NodeId(report.node), &report.time_zone_rules, &Database::get().version);
         if theirs.is_empty() || theirs == ours {

@@ -22,7 +22,7 @@ const DELTAS_WAITING_MAX: usize = 1;
 type Delta = Result<wire::CatalogDelta, Status>;
 
 /// Streams the changes after version `after`. The first delta is a whole catalog if the history does not reach back
-/// that far, or if the follower's `era` at that version is of another history.
+/// that far, or if the follower's `era` at that version is of another timeline.
 pub(super) fn start(
     group: Group,
     phase: watch::Receiver<Phase>,
@@ -80,7 +80,7 @@ async fn send(sender: &mpsc::Sender<Delta>, delta: wire::CatalogDelta) -> Option
     sender.send(Ok(delta)).await.ok().map(|()| version)
 }
 
-/// Sends a catalog in pieces, each made when the follower has room for it.
+/// Sends a catalog in parts, each made when the follower has room for it.
 async fn send_whole(sender: &mpsc::Sender<Delta>, catalog: &Catalog) -> Option<CatalogVersion> {
     let mut pieces = catalog.pieces().peekable();
     while let Some(changed) = pieces.next() {

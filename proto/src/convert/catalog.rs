@@ -828,7 +828,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_out_of_range_is_an_error() {
+    fn missing_or_out_of_range_fields_are_errors() {
         assert!(CatalogObject::try_from(wire::CatalogObject::default()).is_err());
         assert!(CatalogObjectKey::try_from(wire::CatalogObjectKey::default()).is_err());
         assert!(Table::try_from(wire::Table::default()).is_err());

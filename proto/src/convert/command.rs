@@ -126,7 +126,7 @@ impl TryFrom<wire::CreateHypertable> for CreateHypertable {
     type Error = ConvertError;
 
     fn try_from(wire: wire::CreateHypertable) -> Result<Self, ConvertError> {
-        // An entry that an earlier release refused must be refused again when its log is replayed, as factor 0 is.
+        // An entry that an earlier release rejected must be rejected again when its log is replayed, as factor 0 is.
         let factor = wire.replication_factor.map(|factor| if factor > 1 && !wire.may_replicate { 0 } else { factor });
         Ok(Self {
             namespace: wire.namespace,
@@ -416,7 +416,7 @@ impl TryFrom<wire::Command> for Command {
             Wire::NoteMarks(note) => Self::NoteMarks { marks: into_all(note.marks), follows_gap: note.follows_gap },
             Wire::OpenWorkspace(node) => Self::OpenWorkspace { node: NodeId(node) },
             Wire::Workspace(step) => {
-                Self::Workspace { oid: step.oid, step: required(step.step, "step of a workspace")?.try_into()? }
+                Self::Workspace { oid: step.oid, step: required(step.step, "step of pending DDL")?.try_into()? }
             }
             Wire::AllocateOids(count) => Self::AllocateOids { count },
             Wire::SetComment(comment) => Self::SetComment(comment.try_into()?),
@@ -648,7 +648,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_nests_without_end_is_refused_before_it_is_converted() {
+    fn deeply_nested_messages_are_rejected() {
         let mut command = wire::Command::from(Command::AllocateProducer);
         for _ in 0..200 {
             let batch = wire::CommandBatch { commands: vec![command] };

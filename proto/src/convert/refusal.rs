@@ -1,4 +1,4 @@
-//! Refusals, alone and as the details of a gRPC status.
+//! Rejections, alone and as the details of a gRPC status.
 
 use prost::Message;
 use tonic::{Code, Status};
@@ -8,8 +8,8 @@ use crate::ids::{CatalogVersion, ChunkId, Epoch, SchemaVersion, Ts};
 use crate::refusal::Refusal;
 use crate::wire;
 
-/// Longest text of a refusal in a status. Status and details are sent as HTTP/2 headers, of which peers accept 16 KiB.
-/// Details in base64 (4/3) and a short percent-encoded message stay well below.
+/// Longest text of a rejection in a status. Status and details are sent as HTTP/2 headers, of which peers accept 16
+/// KiB. Details in base64 (4/3) and a short percent-encoded message stay well below.
 const TEXT_BYTES_MAX: usize = 4096;
 /// Longest message beside the details, before percent-encoding.
 const MESSAGE_BYTES_MAX: usize = 512;
@@ -95,7 +95,7 @@ impl From<Refusal> for Status {
 }
 
 impl Refusal {
-    /// The refusal in a status. For a status without details its code decides. `Unavailable`: the peer could not be
+    /// The rejection in a status. For a status without details its code decides. `Unavailable`: the peer could not be
     /// reached, the connection broke, or there was no answer in time. Any other code is a violation of the protocol.
     #[must_use]
     #[expect(clippy::needless_pass_by_value, reason = "a status is consumed where it is understood")]
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_cut_at_a_character_so_that_headers_stay_small() {
+    fn long_strings_are_truncated_to_fit_headers() {
         let status = Status::from(Refusal::Corruption("ü".repeat(100_000)));
         assert!(status.details().len() < 5000 && status.message().len() < 600);
         assert!(matches!(Refusal::from_status(status), Refusal::Corruption(text) if text.ends_with("ü...")));

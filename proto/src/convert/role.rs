@@ -1,4 +1,4 @@
-//! Roles, and who may do what with an object.
+//! Roles, and the privileges on objects.
 
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
 use crate::catalog::Setting;
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_and_grants_come_back_as_they_were() {
+    fn roles_and_grants_survive_the_round_trip() {
         let grant = Grant { grantee: RoleId(7), privileges: Privileges::SELECT, grantable: Privileges::NONE };
         let role = Role {
             connections_max: Some(3),

@@ -1,4 +1,4 @@
-//! Workspaces and their steps.
+//! Pending DDL and its steps.
 
 use super::{ConvertError, convert_all, into_all, required};
 use crate::ids::{CatalogVersion, ChunkId, DatabaseId, Incarnation, NodeId, TableId, Ts};
@@ -53,7 +53,7 @@ impl TryFrom<wire::Claim> for Claim {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Claim) -> Result<Self, ConvertError> {
-        Ok(Self { table: TableId(wire.table), schema: required(wire.schema, "columns of a claim")?.try_into()? })
+        Ok(Self { table: TableId(wire.table), schema: required(wire.schema, "columns of a fence")?.try_into()? })
     }
 }
 

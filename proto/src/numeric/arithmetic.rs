@@ -159,7 +159,7 @@ impl Numeric {
     }
 }
 
-/// Refuses a value with too many digits.
+/// Rejects a value with too many digits.
 fn checked(value: Decimal) -> Result<Numeric, Fault> {
     let whole_digits = (value.digits.digit_count() as u64).saturating_sub(value.scale.into());
     if value.scale > SCALE_MAX || whole_digits > WHOLE_DIGITS_MAX {

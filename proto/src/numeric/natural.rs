@@ -1,5 +1,5 @@
 //! Natural numbers of any size. Small ones are kept in 128 bits, larger ones in limbs of nine decimal digits. With
-//! decimal limbs, texts, scales and roundings need no division.
+//! decimal limbs, strings, scales and roundings need no division.
 
 use std::cmp::Ordering;
 

@@ -35,7 +35,7 @@ fn check(operation: fn(&Numeric, &Numeric) -> Result<Numeric, Fault>, cases: &[(
 }
 
 #[test]
-fn byte_strings_give_back_what_was_written() {
+fn byte_strings_survive_the_round_trip() {
     let long = format!("-{}.{}0", "1234567890".repeat(30), "0987654321".repeat(40));
     let tiny = format!("0.{}7", "0".repeat(200));
     let huge = format!("5{}", "0".repeat(400));

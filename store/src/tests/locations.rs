@@ -19,7 +19,7 @@ fn check(url: &str, options: &S3Options, is_valid: bool) {
 }
 
 #[test]
-fn only_absolute_folders_and_plain_prefixes_are_urls() {
+fn only_absolute_directories_and_plain_prefixes_are_urls() {
     for url in ["file:///backups", "file:///backups/", "s3://bucket", "s3://my.bucket-1/a/b/"] {
         check(url, &with_keys(), true);
     }
@@ -44,7 +44,7 @@ fn s3_needs_credentials_and_a_plain_endpoint() {
 }
 
 #[tokio::test]
-async fn a_missing_folder_is_not_created() {
+async fn a_missing_directory_is_not_created() {
     let folder = tempfile::tempdir().unwrap();
     let missing = folder.path().join("unmounted");
     let location = Location::parse(&format!("file://{}", missing.display()), &S3Options::default(), TIMEOUT).unwrap();

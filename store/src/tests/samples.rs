@@ -16,7 +16,7 @@ pub fn backup_at(number: u64, time: i64) -> Backup {
     Backup { cluster: CLUSTER, descriptor }
 }
 
-/// Writes the image of a chunk that has these segments and a new one.
+/// Writes the backup of a chunk that has these segments and a new one.
 pub async fn write_image(store: &Store, number: u64, mut segments: Vec<ImageSegment>) -> Result<ChunkImage, Refusal> {
     let object = store.write(CLUSTER, number, "a segment".into()).await?;
     segments.push(ImageSegment { object: Some(object), ..Default::default() });

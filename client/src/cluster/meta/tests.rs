@@ -146,7 +146,7 @@ async fn a_member_that_does_not_know_leaves_the_outcome_unknown() {
 }
 
 #[tokio::test]
-async fn what_was_once_sent_stays_unknown_when_nobody_leads_any_more() {
+async fn a_sent_proposal_stays_unknown_without_a_leader() {
     let treat = |number| if number == 0 { Treatment::Unknown } else { Treatment::NotLeader };
     let (proposed, _) = propose(SHORT, treat).await;
     assert!(matches!(proposed, Err(Refusal::OutcomeUnknown(_))), "{proposed:?}");
@@ -182,7 +182,7 @@ async fn a_lost_answer_is_asked_for_again_under_the_same_identity() {
 }
 
 #[tokio::test]
-async fn a_refusal_of_the_catalog_is_the_answer_whatever_was_lost_before() {
+async fn a_rejection_is_final_despite_lost_answers() {
     let treat = |number| if number == 0 { Treatment::Unknown } else { Treatment::Refuse };
     let (proposed, _) = propose(LONG, treat).await;
     assert_eq!(proposed.unwrap_err().sqlstate(), "42P07");

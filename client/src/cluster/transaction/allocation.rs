@@ -48,7 +48,7 @@ impl Transaction {
         parts.take(table, batch)?.into_iter().map(locate).collect()
     }
 
-    /// Notes that a statement was refused further chunks of a table before it sent their rows.
+    /// Notes that a statement was denied further chunks of a table before it sent their rows.
     pub fn note_chunk_overflow(&mut self, table: &Table) {
         self.new_cells.entry(table.id).and_modify(|cells| cells.has_overflowed = true);
     }
@@ -67,7 +67,7 @@ impl Transaction {
         {
             runtime.spawn(async move {
                 if let Err(error) = cluster.drop_empty_chunks(&chunks).await {
-                    warn!(%error, "empty chunks of a refused statement were not dropped");
+                    warn!(%error, "could not drop the empty chunks of a rejected statement");
                 }
             });
         }

@@ -1,6 +1,6 @@
-//! Pieces and outcomes for many chunks of one node travel in one call, so that a statement's cost follows its rows and
-//! not its chunks. A bundle is tried once. Whatever it leaves undone is repeated chunk by chunk, under the same
-//! identity (R10).
+//! Write batches and outcomes for many chunks of one node travel in one call, so that a statement's cost follows its
+//! rows and not its chunks. A bundle is tried once. Whatever it leaves undone is repeated chunk by chunk, under the
+//! same identity (R10).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::{Inner, Patience, Route, Staged, StatementStamp, Transaction, resolve
 use crate::cluster::coordinator::Piece;
 use crate::cluster::data::SendError;
 
-/// Memory of the rows from which a piece travels alone. Its call then costs little beside its rows.
+/// Memory of the rows from which a write batch travels alone. Its call then costs little beside its rows.
 const ALONE_BYTES: usize = 1 << 20;
 /// Memory of a bundle's rows. The next bundle is encoded while the node works on this one.
 const BUNDLE_BYTES_MAX: usize = 2 << 20;
@@ -24,7 +24,7 @@ pub(super) const BUNDLE_CHUNKS_MAX: usize = 512;
 
 pub(super) type EncodedWrite = (Piece, wire::WriteRequest);
 
-/// Pieces for one node that were not sent yet.
+/// Write batches for one node that were not sent yet.
 #[derive(Default)]
 struct Bundle {
     writes: Vec<ChunkWrite>,
@@ -32,7 +32,7 @@ struct Bundle {
 }
 
 impl Transaction {
-    /// Sends one piece to each of the chunks.
+    /// Sends one write batch to each of the chunks.
     pub(super) async fn start_pieces(
         &mut self,
         writes: Vec<ChunkWrite>,
@@ -40,7 +40,7 @@ impl Transaction {
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
         if self.has_late {
-            // A piece may delete the rows of an earlier one without reading them.
+            // A write batch may delete the rows of an earlier one without reading them.
             self.inner.cluster.late.wait(self.id, |chunk| writes.iter().any(|write| write.chunk == chunk)).await?;
         }
         for bundle in self.bundle(writes) {
@@ -49,7 +49,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// The first write stays first, since it may make its chunk the holder.
+    /// The first write stays first, since its chunk may get the commit record.
     fn bundle(&self, writes: Vec<ChunkWrite>) -> Vec<Bundle> {
         let (view, mut bundles) = (self.inner.cluster.catalog.current(), Vec::<Bundle>::new());
         let mut open = BTreeMap::<NodeId, usize>::new();
@@ -96,7 +96,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Makes the writes pieces of the transaction. Their requests lack only the rows.
+    /// Registers the writes as intents of the transaction. Their requests lack only the rows.
     pub(super) fn stage_writes(
         &mut self,
         writes: Vec<ChunkWrite>,
@@ -114,7 +114,7 @@ impl Transaction {
         writes.into_iter().map(stage).collect()
     }
 
-    /// Sends small pieces, with one call to each node.
+    /// Sends small write batches, with one call to each node.
     pub(super) fn start_encoded(&mut self, writes: Vec<EncodedWrite>) {
         let (view, mut by_node) = (self.inner.cluster.catalog.current(), BTreeMap::<_, Vec<_>>::new());
         for (piece, request) in writes {
@@ -127,7 +127,7 @@ impl Transaction {
     }
 }
 
-/// After an error no piece is sent, so the commit would not find them. The refusal allows only an abort.
+/// After an error no batch is sent, so the commit would not find them. The rejection allows only an abort.
 pub(super) fn encode_writes(staged: Vec<(EncodedWrite, RecordBatch)>) -> Result<Vec<EncodedWrite>, Refusal> {
     let encode = |((piece, request), rows): (EncodedWrite, RecordBatch)| match encode_rows(&rows) {
         Ok(rows) => Ok((piece, wire::WriteRequest { rows, ..request })),
@@ -143,7 +143,7 @@ impl Inner {
         self.finish_bundle(writes, answer, patience).await
     }
 
-    /// Sends pieces of one node once.
+    /// Sends write batches of one node once.
     pub(super) async fn try_bundle(
         &self,
         writes: &[EncodedWrite],
@@ -162,7 +162,7 @@ impl Inner {
         self.cluster.at_primary(node, first, self.cluster.write_many(node, request, patience.deadline)).await
     }
 
-    /// Repeats the pieces that the answer to their bundle leaves open.
+    /// Repeats the write batches that the answer to their bundle leaves open.
     pub(super) async fn finish_bundle(
         &self,
         writes: Vec<EncodedWrite>,
@@ -224,7 +224,7 @@ impl Inner {
     }
 }
 
-/// Whether another attempt would get the same refusal.
+/// Whether another attempt would get the same rejection.
 fn is_final(refusal: &Refusal) -> bool {
     !refusal.is_routing() && !matches!(refusal, Refusal::OutcomeUnknown(_))
 }

@@ -1,5 +1,5 @@
 //! Changes and deletes rows. A deleted row is named by a hash of its values (R19); the new rows of a change travel in
-//! the same piece.
+//! the same write batch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use meridian_proto::{ChunkId, Refusal, wire};
 use super::{StatementStamp, Transaction};
 use crate::cluster::split::CellRows;
 
-/// Size at which new rows are cut into several pieces. A shard takes 64 MiB at once, and rows differ in length.
+/// Size at which new rows are cut into several batches. A shard takes 64 MiB at once, and rows differ in length.
 const PIECE_BYTES: usize = 16 << 20;
 
 /// The deleted and the new rows of one chunk.
@@ -23,7 +23,7 @@ struct Part {
     come: Option<RecordBatch>,
 }
 
-/// The rows that a piece deletes.
+/// The rows that a write batch deletes.
 pub(super) enum Gone {
     Named(wire::DeletedRows),
     /// A portion at the chunk's primary, which has the new rows, too.
@@ -55,7 +55,7 @@ impl Transaction {
     /// one phase; [`Self::commit`] must follow.
     ///
     /// # Errors
-    /// The first refusal. After it the transaction can only be aborted. `Conflict`: another transaction has changed a
+    /// The first rejection. After it the transaction can only be aborted. `Conflict`: another transaction has changed a
     /// row.
     pub async fn change(
         &mut self,
@@ -79,7 +79,7 @@ impl Transaction {
         self.send_parts(table, parts, stamp, is_all).await
     }
 
-    /// Sends the tombstones of rows to be staged; [`Self::settle`] waits until they are durable.
+    /// Sends the tombstones of rows as write intents; [`Self::settle`] waits until they are durable.
     pub async fn send_tombstones(
         &mut self,
         table: &Arc<Table>,
@@ -119,7 +119,7 @@ impl Transaction {
         self.send_parts(table, parts, stamp, is_all).await
     }
 
-    /// Stages the deletion of all rows that the statement sees in some chunks.
+    /// Writes tombstones, as intents, for all rows that the statement sees in some chunks.
     pub async fn empty_chunks(
         &mut self,
         table: &Arc<Table>,
@@ -129,7 +129,7 @@ impl Transaction {
         self.send_parts(table, chunks.iter().map(|chunk| (*chunk, Part::all_gone())).collect(), stamp, false).await
     }
 
-    /// Number of pieces that were sent to a chunk.
+    /// Number of write batches that were sent to a chunk.
     #[must_use]
     pub fn pieces_of(&self, chunk: ChunkId) -> u32 {
         self.core.pieces_of(chunk)

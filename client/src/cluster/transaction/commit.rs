@@ -1,5 +1,5 @@
-//! The commit of a transaction without DDL. Its unsent write batches go out first, to all nodes at once. Those for the
-//! holder's shard are kept back, and share one call and one sync with the commit record (R47).
+//! The commit of a transaction without DDL. Its unsent write batches go out first, to all nodes at once. Batches for
+//! the commit record's shard are kept back, and share one call and one sync with that record (R47).
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::cluster::data::is_dead;
 use crate::cluster::split::Parts;
 use crate::cluster::view::CatalogView;
 
-/// Size of the last rows up to which the holder's share waits for the other shards, to save a sync.
+/// Size of the last rows up to which the commit record's shard waits for the other shards, to save a sync.
 const KEPT_BYTES_MAX: usize = 128 << 10;
 
 impl Transaction {
@@ -37,7 +37,7 @@ impl Transaction {
             return self.finish_commit(decide, commit).await;
         }
         if let Err(refusal) = self.check_failed() {
-            // R25: the lost call may have committed. Only the holder's abort makes "not applied" sure.
+            // R25: the lost call may have committed. Only a recorded abort makes "not applied" sure.
             let Some(decide) = self.core.abort().filter(|_| self.may_be_committed) else {
                 return Err(Box::pin(self.fail_commit(refusal)).await);
             };
@@ -139,7 +139,7 @@ impl Transaction {
         None
     }
 
-    /// The decision may stand even if this future is dropped. A later abort then learns it from the holder.
+    /// The decision may stand even if this future is dropped. A later abort then learns it from the commit record.
     pub(super) async fn ask_for_commit(&mut self, decide: &Decide) -> Result<Ts, CommitError> {
         let was_asked = std::mem::replace(&mut self.may_be_committed, true);
         match self.inner.decide(self.id, decide, true, Patience::statement()).await {
@@ -159,7 +159,7 @@ impl Transaction {
         let holder = decide.holder;
         self.hand_on(decide, commit, held).await;
         if commit == Ts(0) {
-            return Err(CommitError::Aborted(Refusal::Aborted("by its decision holder".to_owned())));
+            return Err(CommitError::Aborted(Refusal::Aborted("by its commit record's chunk".to_owned())));
         }
         if !safer.is_empty() {
             self.inner.resolve_now(self.id, &safer, commit).await.map_err(CommitError::Unknown)?;
@@ -182,7 +182,7 @@ impl Transaction {
     }
 }
 
-/// Whether a write to the chunk can precede the holder's commit record in one sync. The shard checks this again.
+/// Whether a write to the chunk can precede the commit record in one sync. The shard checks this again.
 fn shares_sync(view: &CatalogView, chunk: ChunkId, holder: ChunkId) -> bool {
     let Some((chunk, holder)) = view.chunk(chunk).zip(view.chunk(holder)) else { return false };
     let shard = |chunk: &Chunk| (chunk.primary, view.shard_on(chunk, chunk.primary));

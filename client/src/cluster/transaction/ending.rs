@@ -1,5 +1,5 @@
-//! Brings the end of a transaction to its participants. The holder is the first chunk written, so it may have fewer
-//! replicas than they have. Its loss must neither take their acknowledged rows nor block them after a rollback (R11).
+//! Resolves a transaction's write intents. The first chunk written has the commit record, and may have fewer replicas
+//! than the others. Its loss must neither take their acknowledged rows nor block them after a rollback (R11).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use super::{CommitError, Inner, Patience, UNLOCK_AFTER, WRITE_TIMEOUT, locks};
 use crate::cluster::coordinator::Decide;
 use crate::cluster::view::CatalogView;
 
-/// Longest wait for the holder before the other participants hear of a rollback.
+/// Longest wait for the commit record's chunk before the other participants hear of a rollback.
 const HOLDER_WAIT: Duration = Duration::from_secs(1);
 
-/// The participants that may survive the loss of the holder, because more of their replicas are in sync.
+/// The participants that may survive the loss of the commit record's chunk, because more of their replicas are in sync.
 pub(super) fn safer_than_holder(view: &CatalogView, decide: &Decide) -> Vec<ChunkId> {
     let replica_count = |id: ChunkId| view.chunk(id).map_or(0, |chunk| chunk.in_sync.len());
     let of_holder = replica_count(decide.holder);
     decide.participants.iter().copied().filter(|id| replica_count(*id) > of_holder).collect()
 }
 
-/// Tells the participants what the holder decided. The transaction is settled when all of them have logged it.
+/// Sends the outcome to the participants. The transaction is resolved when all of them have logged it.
 pub(super) async fn resolve_all(inner: Arc<Inner>, id: TransactionId, decide: Decide, commit: Ts, held: locks::Held) {
     // R10: the low-water mark stays below this transaction while a participant may still ask for its outcome.
     if tell_deferred(&inner, id, &decide, commit, &held).await
@@ -80,12 +80,12 @@ async fn tell_participants(
         match joined {
             Ok(untold) => {
                 for (chunk, error) in untold.into_iter().filter(|(_, error)| !is_dropped(&error.refusal)) {
-                    warn!(transaction = %id, %chunk, error = %error.refusal, "participant not told of the decision");
+                    warn!(transaction = %id, %chunk, error = %error.refusal, "could not resolve write intents");
                     settled = false;
                 }
             }
             Err(error) => {
-                warn!(transaction = %id, %error, "participant not told of the decision");
+                warn!(transaction = %id, %error, "could not resolve write intents");
                 settled = false;
             }
         }
@@ -94,7 +94,7 @@ async fn tell_participants(
     settled
 }
 
-/// Asks the holder to abort and tells the participants the answer. That may be a commit that was decided before.
+/// Asks the commit record's chunk to abort, and resolves the intents by its answer, which may be an earlier commit.
 pub(super) async fn abort_all(
     inner: Arc<Inner>,
     id: TransactionId,
@@ -107,18 +107,18 @@ pub(super) async fn abort_all(
         match tokio::time::timeout(HOLDER_WAIT, &mut asked).await {
             Ok(told) => told,
             Err(_) if may_be_committed => asked.await,
-            // Only this gateway can ask for a commit, so the holder's answer is sure to be an abort.
+            // Only this gateway can ask for a commit, so the answer is sure to be an abort.
             Err(_) => join(asked, tell_participants(&inner, id, &decide, Ts(0), std::mem::take(&mut held))).await.0,
         }
     };
-    // The renewals stop here. If the abort did not reach the holder, it aborts the transaction by itself.
+    // The renewals stop here. If the abort did not reach the commit record's chunk, that chunk aborts by itself.
     inner.open.forget_holder(id.sequence.0);
     match told {
         Ok(outcome) => resolve_all(inner, id, decide, outcome, held).await,
-        // The holder's chunk was dropped. It told all participants its decisions before, so a stage that is still
-        // undecided is aborted (R14).
+        // The commit record's chunk was dropped. It told all participants its decisions before, so an intent that is
+        // still undecided is aborted (R14).
         Err(CommitError::Aborted(Refusal::Conflict(_))) => resolve_all(inner, id, decide, Ts(0), held).await,
-        Err(error) => warn!(transaction = %id, %error, "abort not acknowledged; its holder will see to it"),
+        Err(error) => warn!(transaction = %id, %error, "abort not acknowledged; the transaction will expire"),
     }
 }
 

@@ -18,7 +18,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Sends the transaction's only piece, which its chunk commits at once.
+    /// Sends the transaction's only write batch, which its chunk commits at once.
     pub(super) async fn send_in_one_phase(
         &mut self,
         chunk: ChunkId,

@@ -1,5 +1,5 @@
 //! Locks of a transaction, held until its end: on keys before rows are inserted with them, on rows before they are
-//! changed (R21). Before its commit a transaction leaves a trace, a stage without rows, wherever it has only locks.
+//! changed (R21). Before its commit a transaction leaves a trace, an empty write intent, wherever it has only locks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub struct Lock {
     pub portion: Option<u64>,
     /// Whether the answer is to have a bound of the chunk's times.
     pub wants_time_max: bool,
-    /// Start of the statement in microseconds, by which the writers of a row take turns. 0 takes no turn.
+    /// Priority in a row's lock queue: the start of the statement in microseconds. 0 does not queue.
     pub ticket: u64,
     /// Hash of the row's key; 0 if it is not known.
     pub row_key: u64,
@@ -65,7 +65,7 @@ pub(super) struct Held {
     announced: BTreeSet<ChunkId>,
     /// Chunks with locks on keys or rows, on which the transaction's writes rely.
     relied_on: BTreeSet<ChunkId>,
-    /// Chunks whose only stage is a trace.
+    /// Chunks whose only write intent is a trace.
     pub traced: BTreeSet<ChunkId>,
     /// Chunks in which locks were asked for, with whatever answer.
     asked: BTreeSet<ChunkId>,
@@ -189,7 +189,7 @@ impl Transaction {
         }
     }
 
-    /// Makes schema changes wait for this transaction, as if it had staged rows in the chunk.
+    /// Makes schema changes wait for this transaction, as if it had write intents in the chunk.
     pub async fn announce(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Refusal> {
         let (had_locks, relied) = (self.has_locks_in(chunk), self.held.relied_on.contains(&chunk));
         // No key has this hash in practice, so only a lock on the whole chunk conflicts.
@@ -207,7 +207,7 @@ impl Transaction {
         self.held.chunks.contains_key(&chunk)
     }
 
-    /// Whether the transaction has locks or staged rows in the chunk.
+    /// Whether the transaction has locks or write intents in the chunk.
     #[must_use]
     pub fn has_used(&self, chunk: ChunkId) -> bool {
         self.has_locks_in(chunk)
@@ -220,7 +220,7 @@ impl Transaction {
         self.lock(chunk, Lock::default(), Ts(0), wait).await.map(drop)
     }
 
-    /// Locks a whole chunk, and waits for the transactions that have staged rows in it.
+    /// Locks a whole chunk, and waits for the transactions that have write intents in it.
     ///
     /// # Errors
     /// `Conflict` if a row was deleted or changed after `unchanged_since`.
@@ -258,7 +258,7 @@ impl Transaction {
         self.held.relied_on.iter().all(|locked| *locked == chunk)
     }
 
-    /// Sends a trace to each chunk that has locks of the transaction and no stage. A primary refuses the trace if it
+    /// Sends a trace to each chunk that has locks of the transaction and no intent. A primary rejects the trace if it
     /// lacks the locks. Afterwards every primary of the chunk keeps others out until it has the decision (R21).
     pub(super) async fn start_traces(&mut self) -> Result<(), Refusal> {
         let view = self.inner.cluster.catalog.current();
@@ -323,7 +323,7 @@ impl Inner {
             for answer in join_all(asked).await {
                 match answer {
                     Ok(response) => response.waits.into_iter().for_each(|wait| note(&mut edges, wait)),
-                    Err(error) => debug!(error = %error.refusal, "who waits for whom is not known of a node"),
+                    Err(error) => debug!(error = %error.refusal, "could not read a data node's lock waits"),
                 }
             }
             if is_victim(&edges, own) {
@@ -373,7 +373,7 @@ pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: Held) {
     nodes.retain(|node| !is_dead(&view, *node));
     let told = nodes.iter().map(|node| inner.cluster.unlock(*node, vec![wire_transaction(id)], deadline));
     for error in join_all(told).await.into_iter().filter_map(Result::err) {
-        debug!(transaction = %id, error = %error.refusal, "locks not released");
+        debug!(transaction = %id, error = %error.refusal, "could not release locks");
     }
 }
 
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn the_youngest_of_a_ring_gives_way() {
+    fn the_youngest_transaction_is_the_deadlock_victim() {
         let ring = [(1, vec![2]), (2, vec![3, 9]), (3, vec![1]), (4, vec![1])];
         let edges = ring.into_iter().map(|(from, to)| (id(from), to.into_iter().map(id).collect())).collect();
         let victims: Vec<u64> = (1..=9).filter(|one| is_victim(&edges, id(*one))).collect();

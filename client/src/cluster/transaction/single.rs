@@ -1,4 +1,4 @@
-//! The short ways of a change of one row: locked and committed by one call, or locked by its read and buffered (R49).
+//! The fast paths of a change of one row: locked and committed by one call, or locked by its read and buffered (R49).
 
 use std::sync::Arc;
 
@@ -95,7 +95,7 @@ impl Transaction {
         self.lock(chunk, lock.clone(), stamp.snapshot, wait).await.map(drop)
     }
 
-    /// Buffers a change whose locks the transaction holds. If it is refused later, the transaction can only be aborted.
+    /// Buffers a change whose locks the transaction holds. If it is rejected later, the transaction can only abort.
     pub async fn change_late(&mut self, change: SingleChange<'_>) -> Result<(), Refusal> {
         let SingleChange { table, chunk, lock, gone, come, stamp } = change;
         self.check_failed()?;

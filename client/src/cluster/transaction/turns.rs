@@ -1,5 +1,5 @@
-//! The turns that data nodes keep for statements which have met a changed row (R21). A statement that ends without
-//! coming back to the row gives its turn up, so that later writers need not wait for the end of it.
+//! The places in lock queues that data nodes keep for statements which have met a changed row (R21). A statement that
+//! ends without returning to the row leaves the queue, so that later writers need not wait for its place to expire.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use super::{Transactions, wire_transaction};
 
-/// Time after which every node has ended a turn by itself.
+/// Time after which every node has expired a place in a lock queue by itself.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(1);
 
-/// Each turn by its statement's ticket and its chunk, with its start.
+/// Each place by its statement's priority and its chunk, with its start.
 #[derive(Default)]
 pub(super) struct KeptTurns(Mutex<Vec<(u64, ChunkId, Instant)>>);
 
@@ -25,13 +25,13 @@ impl KeptTurns {
 }
 
 impl Transactions {
-    /// Gives up the turns of a statement that has ended, in the background.
+    /// Leaves the lock queues of a statement that has ended, in the background.
     pub fn end_turns(&self, ticket: u64) {
         let mut kept = self.inner.turns.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (_, chunk, _) in kept.extract_if(.., |(of, ..)| *of == ticket) {
             let (inner, asker) = (Arc::clone(&self.inner), self.begin());
             let transaction = Some(wire_transaction(asker.id));
-            // A request for no locks. If it fails, the turn ends by itself.
+            // A request for no locks. If it fails, the place expires by itself.
             let request = wire::LockRequest { wire_version: WIRE_VERSION, transaction, ticket, ..Default::default() };
             tokio::spawn(async move { drop((inner.ask_for_lock(chunk, request).await, asker)) });
         }

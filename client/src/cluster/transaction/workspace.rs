@@ -1,5 +1,5 @@
-//! Commits DDL and rows as one (R16). The catalog takes part like a chunk: it holds the DDL in a prepared workspace,
-//! the decision holder decides, and whoever learns the decision first tells the catalog.
+//! Commits DDL and rows atomically (R16). The catalog is a participant of the two-phase commit: it holds the prepared
+//! DDL, and whoever reads the commit record first tells the catalog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use super::{
 use crate::cluster::coordinator::{Decide, End};
 use crate::cluster::view::CatalogView;
 
-/// Longest wait of a statement for the holder of another transaction's DDL.
+/// Longest wait of a statement for the commit record's chunk of another transaction's DDL.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An open workspace. If it is dropped, the workspace is ended in the background.
+/// Open pending DDL. Dropping the guard ends the DDL in the background.
 pub struct OwnWorkspace {
     transactions: Transactions,
     oid: u32,
-    /// Version of the first catalog with the workspace.
+    /// Version of the first catalog with the pending DDL.
     opened: CatalogVersion,
     is_closed: bool,
 }
@@ -33,7 +33,7 @@ impl Transactions {
         let meta = self.inner.cluster.meta.of_database(self.scope.unwrap_or_default());
         match meta.propose(Command::OpenWorkspace { node }, deadline()).await.map_err(Refusal::not_applied)? {
             (Reply::Oid(oid), opened) => Ok(OwnWorkspace { transactions: self.clone(), oid, opened, is_closed: false }),
-            _ => Err(Refusal::Protocol("a workspace without OID".to_owned())),
+            _ => Err(Refusal::Protocol("pending DDL without OID".to_owned())),
         }
     }
 
@@ -54,7 +54,7 @@ impl Transactions {
         }
     }
 
-    /// Ends a workspace as its transaction ended. An undecided transaction is aborted.
+    /// Ends pending DDL as its transaction ended. An undecided transaction is aborted.
     pub async fn end_workspace(&self, oid: u32) -> Result<(), Refusal> {
         let inner = &self.inner;
         let (_, version) = inner.cluster.meta.timestamp(deadline()).await?;
@@ -79,7 +79,7 @@ impl Transactions {
 
     async fn end_workspace_at_last(&self, oid: u32) {
         while let Err(error) = self.end_workspace(oid).await {
-            debug!(workspace = oid, %error, "workspace not ended yet");
+            debug!(workspace = oid, %error, "could not close pending DDL yet");
             tokio::time::sleep(RETRY_PAUSE_MAX).await;
         }
     }
@@ -91,14 +91,14 @@ impl OwnWorkspace {
         self.oid
     }
 
-    /// Whether this node's newest view shows that the workspace was ended, since the node counted as dead.
+    /// Whether this node's newest view shows that the pending DDL was ended, since the node counted as dead.
     #[must_use]
     pub fn is_taken(&self) -> bool {
         let view = self.transactions.inner.cluster.catalog.current();
         view.version() >= self.opened && view.workspace(self.oid).is_none()
     }
 
-    /// Ends the workspace now, or in the background if that fails.
+    /// Ends the pending DDL now, or in the background if that fails.
     pub async fn close(mut self) {
         self.is_closed = self.transactions.end_workspace(self.oid).await.is_ok();
     }
@@ -117,7 +117,7 @@ impl Transaction {
     /// Commits the rows together with DDL.
     pub async fn commit_with(mut self, workspace: OwnWorkspace, ddl: Vec<Command>) -> Result<(), Refusal> {
         let (sender, answer) = tokio::sync::oneshot::channel();
-        // A task keeps the transaction unsettled until the catalog knows its end. The holder would forget it otherwise.
+        // A task keeps the transaction unresolved until the catalog knows its end, or its commit record would be lost.
         tokio::spawn(async move {
             match self.decide_with(workspace.oid, ddl).await {
                 Ok(decided) => {
@@ -158,13 +158,13 @@ impl Transaction {
             Some(Stages { transaction: self.id, holder: decide.holder, participants: decide.participants.clone() });
         let prepared =
             self.inner.step(oid, WorkspaceStep::Prepare { commands, stages }).await.map_err(Refusal::not_applied)?;
-        // R29: the decision carries this version, so the holder has stored the DDL before it commits the rows.
+        // R29: the commit record carries this version, so its node has stored the DDL before it commits the rows.
         self.inner.cluster.catalog.wait_for(prepared, deadline()).await?;
-        // R16: a reader whose view lacks the prepared workspace has an older snapshot, and must not see the rows.
+        // R16: a reader whose view lacks the prepared DDL has an older snapshot, and must not see the rows.
         decide.floor = decide.floor.max(self.inner.cluster.meta.timestamp(deadline()).await?.0);
         let commit = self.ask_for_commit(&decide).await?;
         if commit == Ts(0) {
-            return Err(Refusal::Aborted("by its decision holder".to_owned()));
+            return Err(Refusal::Aborted("by its commit record's chunk".to_owned()));
         }
         self.inner.step(oid, WorkspaceStep::Commit(commit)).await.map_err(CommitError::Unknown)?;
         Ok(Some((decide, commit)))
@@ -176,7 +176,7 @@ impl Inner {
         Ok(self.cluster.meta.propose(Command::Workspace { oid, step }, deadline()).await?.1)
     }
 
-    /// Asks the holders of prepared workspaces (R12). Returns whether the view lacks committed DDL.
+    /// Reads the commit records of prepared DDL (R12). Returns whether the view lacks committed DDL.
     async fn apply_decided(&self, view: &CatalogView, snapshot: Ts) -> Result<bool, Refusal> {
         for workspace in view.workspaces() {
             let Some(stages) = workspace.in_doubt() else { continue };
@@ -196,7 +196,7 @@ impl Inner {
                     return Ok(true);
                 }
                 Ok(_) => {}
-                // The commit is not acknowledged while the workspace is in doubt. Its rows need the same holder.
+                // The commit is not acknowledged while the DDL is in doubt. Its rows need the same commit record.
                 Err(_) if self.cluster.meta.timestamp(deadline()).await?.1 <= view.version() => {}
                 Err(_) => return Ok(true),
             }

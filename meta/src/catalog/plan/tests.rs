@@ -157,7 +157,7 @@ fn a_cluster_of_an_earlier_release_reaches_all_shards_by_moves() {
 }
 
 #[test]
-fn one_entry_fails_over_and_copies_are_replaced_once_the_node_is_lost() {
+fn failover_takes_one_entry_and_repair_follows_node_loss() {
     let mut lab = Lab::new(3).with("cpu", 2, 6, 2);
     lab.lose(A);
     assert!(lab.catalog.chunks().all(|chunk| !chunk.in_sync.contains(&A)));
@@ -209,7 +209,7 @@ fn a_new_node_fills_and_a_drained_one_empties() {
 }
 
 #[test]
-fn a_detached_node_keeps_its_copies_until_another_one_can_take_them() {
+fn a_detached_node_keeps_its_replicas_until_replaced() {
     let mut lab = Lab::new(2).with("cpu", 2, 2, 1);
     let spare = lab.add_data_node(3);
     lab.lose(spare);
@@ -222,7 +222,7 @@ fn a_detached_node_keeps_its_copies_until_another_one_can_take_them() {
 }
 
 #[test]
-fn a_table_leaves_its_group_with_its_shards_and_meets_the_others_again() {
+fn a_table_keeps_its_shards_when_leaving_and_rejoining_its_group() {
     let mut lab = Lab::new(2).with("cpu", 1, 4, 1).with("disk", 1, 4, 1);
     lab.change_table("cpu", TableChange::ReplicationFactor(2)).unwrap();
     assert_eq!((lab.group("cpu").origin, lab.group("disk").replication_factor), (lab.group("disk").id, 1));
@@ -231,7 +231,7 @@ fn a_table_leaves_its_group_with_its_shards_and_meets_the_others_again() {
 }
 
 #[test]
-fn copies_that_an_earlier_release_refused_are_refused_in_its_log() {
+fn replay_rejects_factors_that_an_earlier_release_rejected() {
     let mut lab = Lab::new(2);
     lab.ok(create_table("cpu"));
     let logged =
@@ -267,7 +267,7 @@ fn disturb(lab: &mut Lab, random: &mut ChaCha8Rng) -> Outcome {
 }
 
 #[test]
-fn every_seed_comes_to_rest_with_all_copies() {
+fn every_seed_converges_with_all_replicas() {
     for seed in 0..100 {
         println!("seed {seed}");
         let mut random = ChaCha8Rng::seed_from_u64(seed);

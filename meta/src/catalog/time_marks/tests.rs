@@ -1,4 +1,4 @@
-//! Tests of the logged marks and the noted alterations.
+//! Tests of the time index and the noted alterations.
 
 use meridian_proto::Ts;
 use meridian_proto::command::{Command, CreateTable};
@@ -32,7 +32,7 @@ fn alters(lab: &mut Lab, command: Command) -> bool {
 }
 
 #[test]
-fn a_mark_holds_until_the_next_one_unless_marks_were_lost() {
+fn an_entry_holds_until_the_next_unless_there_is_a_gap() {
     let mut lab = Lab::new(1);
     let version = lab.catalog.version();
     note(&mut lab, &[mark(SECOND, 10), mark(2 * SECOND, 20)], true);
@@ -61,7 +61,7 @@ fn a_clock_that_is_set_back_puts_no_commit_under_an_earlier_time() {
 }
 
 #[test]
-fn two_busy_days_leave_a_day_of_marks_with_the_last_hour_and_restore_points_exact() {
+fn thinning_keeps_a_day_with_the_last_hour_and_restore_points_exact() {
     let mut lab = Lab::new(1);
     let (tenths, point) = (2 * 864_000, 1_000_003);
     let value = Some((point * MARK_SPACING_US + 7).to_string());
@@ -115,7 +115,7 @@ fn a_sequence_is_not_altered_by_a_new_position() {
 }
 
 #[test]
-fn a_workspace_alters_nothing_before_its_commit() {
+fn pending_ddl_alters_nothing_before_its_commit() {
     let mut lab = Lab::new(1);
     lab.ok(create_table("cpu"));
     let open = |lab: &mut Lab| match lab.ok(Command::OpenWorkspace { node: 1.into() }) {
