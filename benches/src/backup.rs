@@ -1,4 +1,4 @@
-//! Measures backups and restores in a folder beside `cp`: rates, the bytes of a second backup, the latency of single
+//! Measures backups and restores in a directory beside `cp`: rates, the bytes of a second backup, the latency of single
 //! INSERTs, and memory. The rows are narrow and their values random, so that many bytes are loaded quickly.
 
 use std::ops::Range;
@@ -36,7 +36,7 @@ const INSERT_PAUSE: Duration = Duration::from_millis(25);
 
 pub struct Backups {
     pub binary: Option<PathBuf>,
-    /// The folder in which the nodes, the store and its copy get a temporary one.
+    /// The directory in which the nodes, the store and its copy get a temporary one.
     pub folder: PathBuf,
     pub rows: u64,
     /// Whether the rows are compressed before the first backup.

@@ -1,4 +1,4 @@
-//! The catalog of a large cluster, without processes: the state machine, the leader's plan, a view and an image.
+//! The catalog of a large cluster, without processes: the state machine, the leader's plan, a view and a Raft snapshot.
 
 use std::time::Instant;
 
@@ -23,7 +23,7 @@ const SLOTS: u32 = 4096;
 pub fn run(nodes: u64, chunks: u32) -> Result<Vec<Figure>, Error> {
     let mut catalog = cluster(nodes)?;
     let mut times = Times::default();
-    let table = times.of("create a hypertable with two copies", || create_hypertable(&mut catalog))?;
+    let table = times.of("create a hypertable with two replicas", || create_hypertable(&mut catalog))?;
     let cells = (0..chunks).map(|n| Cell { table, slot: Slot(n % SLOTS), start: TimeUs((n / SLOTS).into()) }).collect();
     apply(&mut catalog, Command::AllocateChunks { cells, takes_turns: true, at: None })?;
     catalog.take_changed();
@@ -35,7 +35,7 @@ pub fn run(nodes: u64, chunks: u32) -> Result<Vec<Figure>, Error> {
     for (name, command) in
         [("one changed chunk", Command::ReopenChunk { chunk: ChunkId(1), epoch: Epoch(1) }), ("a node's loss", lose)]
     {
-        // A plan or an image may hold a clone meanwhile, which makes changes dearer.
+        // A plan or a Raft snapshot may hold a clone meanwhile, which makes changes slower.
         let before = catalog.clone();
         times.of(&format!("{name}, catalog"), || apply(&mut catalog, command))?;
         let changed = catalog.take_changed().iter().filter_map(|key| catalog.catalog_object(key)).collect();
@@ -46,12 +46,12 @@ pub fn run(nodes: u64, chunks: u32) -> Result<Vec<Figure>, Error> {
     let health = times.of("plan of the repair", || catalog.plan(&Heard::default(), true)).health;
     let folder = tempfile::tempdir()?;
     let (file, image) = (ImageFile::new(folder.path()), CatalogImage { catalog, ..CatalogImage::default() });
-    times.of("save an image", || file.save(&image))?;
-    times.of("read an image", || file.read())?;
+    times.of("save a Raft snapshot", || file.save(&image))?;
+    times.of("read a Raft snapshot", || file.read())?;
     times.0.extend([
         Figure::new("image", file.path().metadata()?.len() as f64 / 1e6, "MB"),
         Figure::new("longest piece", image.pieces().map(|piece| piece.len()).max().unwrap_or(0) as f64 / 1e3, "kB"),
-        Figure::new("lost a copy", health.under_replicated as f64, "chunks"),
+        Figure::new("lost a replica", health.under_replicated as f64, "chunks"),
         Figure::new("without a primary after the entry", health.unavailable as f64, "chunks"),
     ]);
     Ok(times.0)

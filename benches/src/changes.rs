@@ -59,7 +59,7 @@ async fn delete(client: &Client) -> Result<[Figure; 3], Error> {
     ])
 }
 
-/// INSERTs that commit by themselves, beside appends to a file in the temporary folder.
+/// INSERTs that commit by themselves, beside appends to a file in the temporary directory.
 fn single_rows(url: &str, workload: Workload) -> Result<[Figure; 2], Error> {
     let mut generator = Generator::from_step(Workload { steps: u64::MAX, ..workload }, workload.steps);
     let rows = drivers::executions(&mut generator, SINGLE_ROWS, 1);

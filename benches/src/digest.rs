@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_order_of_rows_does_not_matter_and_a_row_does() {
+    fn digest_depends_on_rows_not_order() {
         let digest = |rows: &[&str]| rows.iter().collect::<Digest>();
         assert_eq!(digest(&["a", "b"]), digest(&["b", "a"]));
         for other in [&["a", "c"][..], &["a"], &["a", "b", "b"]] {

@@ -22,7 +22,7 @@ pub async fn run(url: &str, sizes: &[usize]) -> Result<Vec<Figure>, Error> {
         let mut before = None;
         for &size in sizes {
             let Some(time_ms) = fastest_ms(&client, &grown(template, size)).await? else {
-                figures.push(Figure::new(format!("{name}, refused at"), size as f64, "parts"));
+                figures.push(Figure::new(format!("{name}, rejected at"), size as f64, "parts"));
                 break;
             };
             figures.push(Figure::new(format!("{name}, {size}"), time_ms, "ms"));
@@ -34,7 +34,7 @@ pub async fn run(url: &str, sizes: &[usize]) -> Result<Vec<Figure>, Error> {
     Ok(figures)
 }
 
-/// `None` if the statement is refused as too complex.
+/// `None` if the statement is rejected as too complex.
 async fn fastest_ms(client: &Client, sql: &str) -> Result<Option<f64>, Error> {
     let mut fastest_ms = f64::INFINITY;
     for _ in 0..RUNS {

@@ -153,7 +153,7 @@ enum Command {
         #[arg(long, default_value_t = 500)]
         runs: usize,
     },
-    /// Loses a node in the catalog of a large cluster, plans the repair, and saves an image.
+    /// Loses a node in the catalog of a large cluster, plans the repair, and saves a Raft snapshot.
     #[cfg(feature = "catalog")]
     Catalog {
         #[arg(long, default_value_t = 1000)]
@@ -228,7 +228,7 @@ enum Command {
         #[arg(long, default_value_t = 1000)]
         batch_rows: usize,
     },
-    /// Starts a node in a temporary folder: time until SQL, idle CPU, idle memory.
+    /// Starts a node in a temporary directory: time until SQL, idle CPU, idle memory.
     Idle {
         /// The meridian binary; the one beside this by default.
         #[arg(long)]
@@ -239,7 +239,7 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Starts nodes in a temporary folder: backup and restore beside cp, a second backup, INSERTs meanwhile, memory.
+    /// Starts nodes in a temporary directory: backup and restore beside cp, a second backup, INSERTs meanwhile, memory.
     Backup {
         #[command(flatten)]
         disk: Disk,
@@ -255,7 +255,7 @@ enum Command {
         #[arg(long, default_value_t = 10)]
         seconds: u64,
     },
-    /// Starts nodes in a temporary folder: the archive's cost, a standby's replay beside COPY, and a failover.
+    /// Starts nodes in a temporary directory: the archive's cost, a standby's replay beside COPY, and a failover.
     Archive {
         #[command(flatten)]
         disk: Disk,
@@ -271,7 +271,7 @@ enum Command {
         #[arg(long, default_value_t = 5000)]
         period_ms: u64,
     },
-    /// Starts nodes in a temporary folder: an INSERT over many slots beside few, a start with tables beside chunks.
+    /// Starts nodes in a temporary directory: an INSERT over many slots beside few, a start with tables beside chunks.
     Scale {
         #[command(flatten)]
         program: Program,
@@ -284,7 +284,7 @@ enum Command {
         #[arg(long, default_value_t = 2000)]
         tables: u32,
     },
-    /// Starts many data nodes in a temporary folder, and kills one: balance, and who takes part in the repair.
+    /// Starts many data nodes in a temporary directory, and kills one: balance, and who takes part in the repair.
     Repair {
         #[command(flatten)]
         program: Program,
@@ -305,7 +305,7 @@ enum Command {
         #[arg(long, default_value_t = 1_000_000)]
         chunks: u32,
     },
-    /// Starts a node in a temporary folder: scans of tiered chunks, warm and cold.
+    /// Starts a node in a temporary directory: scans of tiered chunks, warm and cold.
     Tier {
         #[command(flatten)]
         program: Program,
@@ -375,7 +375,7 @@ struct Program {
 
 #[derive(Args)]
 struct Disk {
-    /// Where a temporary folder is made; its disk is what is measured.
+    /// Parent of the temporary directory, whose disk is measured.
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     folder: PathBuf,
     /// Print the figures as JSON.

@@ -19,7 +19,7 @@ const IDLE_SHARE: f64 = 0.1;
 const IDLE_SPAN: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Starts a node in a new folder, and measures it for `idle`.
+/// Starts a node in a new directory, and measures it for `idle`.
 pub async fn run(binary: Option<PathBuf>, idle: Duration) -> Result<Vec<Figure>, Error> {
     let binary = binary.map_or_else(sibling, Ok)?;
     let folder = tempfile::tempdir()?;
@@ -52,14 +52,14 @@ pub(crate) struct Node {
     grpc: Option<String>,
 }
 
-/// A node with its own folder, for smoke tests of the other measurements.
+/// A node with its own directory, for smoke tests of the other measurements.
 pub struct TestNode {
     node: Node,
     _folder: tempfile::TempDir,
 }
 
 impl TestNode {
-    /// Starts the binary in the caller's folder. Returns when it answers SQL.
+    /// Starts the binary in the caller's directory. Returns when it answers SQL.
     pub fn start() -> Result<Self, Error> {
         let folder = tempfile::tempdir()?;
         let node = Node::start(&sibling()?, folder.path(), &[])?;

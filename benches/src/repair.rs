@@ -60,7 +60,7 @@ pub async fn run(repair: &Repair) -> Result<Vec<Figure>, Error> {
         Figure::new("the same after the repair", imbalance(&after), ""),
         Figure::new("nodes that sent", senders.len() as f64, "nodes"),
         Figure::new("nodes that received", receivers.len() as f64, "nodes"),
-        Figure::new("from the kill until all copies are back", elapsed.as_secs_f64(), "s"),
+        Figure::new("from the kill until all replicas are back", elapsed.as_secs_f64(), "s"),
         Figure::new("peak memory of a data node", memory / 1e6, "MB"),
     ])
 }

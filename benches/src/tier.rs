@@ -25,14 +25,14 @@ const QUERIES: [(&str, &str); 2] =
 pub struct Tiering {
     pub binary: Option<PathBuf>,
     pub rows: u64,
-    /// `host:port` of an S3 server without TLS, and a bucket on it. Without one the tier is a folder.
+    /// `host:port` of an S3 server without TLS, and a bucket on it. Without one the tier is a directory.
     pub s3: Option<(String, String)>,
     /// Delay of each request to that server, and bytes a second of all answers together.
     pub latency: Duration,
     pub link_rate: f64,
 }
 
-/// The way to the S3 server.
+/// The link to the S3 server.
 struct Link {
     latency: Duration,
     rate: f64,

@@ -249,7 +249,7 @@ mod tests {
     const SMALL: Workload = Workload { hosts: 3, steps: 4, decimals: 0, seed: 1 };
 
     #[test]
-    fn the_same_seed_gives_the_same_rows_in_any_cut() {
+    fn rows_depend_on_seed_not_batch_size() {
         let mut whole = String::new();
         assert_eq!(Generator::new(SMALL).csv(100, &mut whole), 12);
         let mut generator = Generator::new(SMALL);

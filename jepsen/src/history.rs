@@ -64,12 +64,12 @@ pub struct Stored {
 /// A request. Ids and written values are positive, and unique within their workload.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Call {
-    /// Adds rows with the marks 1, 2, 4, ...
+    /// Adds rows with the markers 1, 2, 4, ...
     Append {
         id: i64,
         rows: i64,
     },
-    /// Returns (id, rows, sum of marks) for the appends from an id on.
+    /// Returns (id, rows, sum of markers) for the appends from an id on.
     ReadAppends {
         from: i64,
     },
@@ -131,7 +131,7 @@ pub struct Fault {
     pub victims: String,
     pub start_us: u64,
     pub healed_us: u64,
-    /// The time at which all chunks had all their copies again.
+    /// The time at which all chunks were fully replicated again.
     pub recovered_us: u64,
 }
 

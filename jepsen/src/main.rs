@@ -46,7 +46,7 @@ enum Command {
     Run(RunArgs),
     /// Make one run for each nemesis and one with all of them, and print a table
     Table(RunArgs),
-    /// Check the history in a run's folder again
+    /// Check the history in a run's directory again
     Check { folder: PathBuf },
 }
 
@@ -60,8 +60,8 @@ struct RunArgs {
     /// The binary under test [default: `meridian` beside this program]
     #[arg(long, env = "MERIDIAN_BIN", value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Where each run gets a folder for its report, its history and the nodes' logs
-    #[arg(long, value_name = "FOLDER", default_value = "target/jepsen")]
+    /// Where each run gets a directory for its report, its history and the nodes' logs
+    #[arg(long, value_name = "DIR", default_value = "target/jepsen")]
     out: PathBuf,
 }
 

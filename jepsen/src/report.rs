@@ -46,7 +46,7 @@ impl Report {
         }
     }
 
-    /// All that makes the run invalid.
+    /// The findings that make the run invalid.
     fn found(&self) -> Vec<String> {
         let of_life = self.life.iter().flat_map(Summary::violations);
         self.history.incidents.iter().cloned().chain(self.violations.lines()).chain(of_life).collect()
@@ -176,7 +176,7 @@ fn write_life(life: &Summary, f: &mut Formatter) -> fmt::Result {
     }
     writeln!(
         f,
-        "\n{} writes were acknowledged. {} copies of chunks were read at the end.",
+        "\n{} writes were acknowledged. {} chunk replicas were read at the end.",
         life.writes[0], life.copies_read
     )?;
     life.backups_expired.iter().try_for_each(|count| writeln!(f, "{count} backups were seen to expire."))?;
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_is_void_without_a_task_and_invalid_with_a_wrong_row_or_a_leak() {
+    fn life_verdict_follows_tasks_rows_and_leaks() {
         let leak: Vec<_> =
             (0..100).map(|second| json!({"seconds": second, "process": 1, "used": [9, second, 9]})).collect();
         for (field, value, expected) in [

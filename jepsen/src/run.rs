@@ -36,7 +36,7 @@ pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, 
         settings.upgrade_from = Some(earlier.canonicalize().map_err(missing)?);
     }
     if settings.copies == 1 && settings.nemeses.contains(&Nemesis::Wipe) {
-        return Err("one copy cannot survive a wipe; choose others with --nemesis".into());
+        return Err("one replica cannot survive a wipe; choose others with --nemesis".into());
     }
     if isolation.is_none() && settings.nemeses.contains(&Nemesis::FullDisk) {
         return Err("full-disk needs root or user namespaces; choose others with --nemesis".into());

@@ -24,7 +24,7 @@ pub struct Settings {
     /// Writes a second that each workload aims at; half as many reads come on top
     #[arg(long, default_value_t = 40, value_parser = value_parser!(u32).range(1..))]
     pub rate: u32,
-    /// Copies of each chunk
+    /// Replicas of each chunk
     #[arg(long, default_value_t = 2, value_parser = value_parser!(u8).range(1..=3))]
     pub copies: u8,
     /// Data nodes beside the three access nodes
@@ -89,7 +89,7 @@ pub enum Nemesis {
     Flap,
     /// Cut a data node, or the leader, off from the other nodes of its role only
     Peers,
-    /// Kill a data node and start it with an empty folder
+    /// Kill a data node and start it with an empty directory
     Wipe,
     /// Fill a data node's disk
     FullDisk,
@@ -125,7 +125,7 @@ impl Settings {
         self.workloads.contains(&Workload::Life)
     }
 
-    /// The nemeses that get turns. A copy can harm only through the stores, which only a life has both of.
+    /// The nemeses that run. A cluster's copy can do harm only through the two stores, and only `life` has both.
     pub fn striking(&self) -> Vec<Nemesis> {
         let strikes = |nemesis: &Nemesis| match nemesis {
             // A standby rightly stops at a second timeline, and when a clock lets its next step expire.

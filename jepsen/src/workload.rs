@@ -235,7 +235,7 @@ fn error_text(error: &tokio_postgres::Error) -> String {
     }
 }
 
-/// The SQLSTATEs with this promise (R25), and those of a deadlock and of a refused move.
+/// The SQLSTATEs with this promise (R25), and those of a deadlock and of a rejected move.
 fn is_surely_not_applied(error: &str) -> bool {
     ["40001", "53", "57P0", "40P01", "22023", "55006"].iter().any(|code| error.starts_with(code))
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Runs `jepsen` in a folder, and returns what it printed.
+/// Runs `jepsen` in a directory, and returns what it printed.
 #[track_caller]
 fn jepsen(folder: &Path, words: &str, code: i32) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen"));
@@ -15,7 +15,7 @@ fn jepsen(folder: &Path, words: &str, code: i32) -> String {
     said
 }
 
-/// Makes a valid run and returns its folder, which stays for a look at the logs if the test fails.
+/// Makes a valid run and returns its directory, which stays for a look at the logs if the test fails.
 fn run(name: &str, flags: &str) -> PathBuf {
     let out = tempfile::TempDir::with_prefix_in(name, env!("CARGO_TARGET_TMPDIR")).unwrap().keep();
     println!("{}", jepsen(&out, &format!("run --out . --minutes 0 {flags}"), 0));
@@ -107,7 +107,7 @@ fn backups_beside_a_kill_are_snapshots_of_their_time() {
 }
 
 #[test]
-fn impossible_runs_are_refused() {
+fn impossible_runs_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     for (words, expected) in [
         ("run --nemesis flood", "invalid value 'flood'"),

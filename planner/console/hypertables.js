@@ -75,7 +75,7 @@ export function hypertables(signal) {
         ["Rows", (row) => short(size(row, "rows")), "number"],
         ["Size", (row) => bytes(size(row, "bytes")), "number"],
         ["Chunks", (row) => row.num_chunks, "number"],
-        ["Copies", (row) => row.replication_factor, "number"],
+        ["Replicas", (row) => row.replication_factor, "number"],
         ["Compressed", compressed],
         ["Ratio", ratio, "number"],
         ["Tier", tiered, "number"],
@@ -112,11 +112,11 @@ async function chunkMap({ schema, name }) {
   drawing.dataset.source = JSON.stringify([rows, nodes, [...forms]]);
   const kinds = [
     ["primary", "primary"],
-    ["backup", "copy in sync"],
+    ["backup", "in-sync replica"],
     ["primary compressed", "compressed"],
     ["primary tiered", "in the tier"],
-    ["lacking", "lacks a copy"],
-    ["behind", "behind or down"],
+    ["lacking", "lacks a replica"],
+    ["behind", "lagging or down"],
   ];
   const legend = h("div", "legend", ...kinds.map(([kind, text]) => h("span", "", h("i", `chunk ${kind}`), text)));
   return [
@@ -126,7 +126,7 @@ async function chunkMap({ schema, name }) {
 }
 
 /**
- * One lane for each node. Copies of the same period share the height of their lane.
+ * One lane for each node. Replicas of the same period share the height of their lane.
  * @param {number} width
  * @param {Chunk[]} chunks
  * @param {Row[]} nodes

@@ -70,7 +70,7 @@ function verdicts(safety) {
   );
   const [data, access] = [safety.may_lose_data_node === "t", safety.may_lose_access_node === "t"];
   const chunks = counted(Number(safety.chunks), "chunk");
-  const health = `${lacking} lack copies, ${unavailable} unavailable, ${damaged} damaged`;
+  const health = `${lacking} lack replicas, ${unavailable} unavailable, ${damaged} damaged`;
   const isBroken = unavailable + damaged > 0;
   return h(
     "div",
@@ -78,10 +78,10 @@ function verdicts(safety) {
     nodeTile("a data node", "Data nodes", Number(safety.data_down), Number(safety.data_nodes), data),
     nodeTile("an access node", "Access nodes", Number(safety.access_down), Number(safety.access_nodes), access),
     tile(
-      "Copies",
+      "Replicas",
       isBroken ? "bad" : lacking > 0 ? "warn" : "good",
       chunks,
-      isBroken || lacking > 0 ? health : "All copies are in sync",
+      isBroken || lacking > 0 ? health : "All replicas are in sync",
     ),
     jobTile(safety),
     safety.last_backup

@@ -1,7 +1,7 @@
-//! The certificate authority of a cluster. Each holder gets a folder that is copied to its machine as a whole.
+//! The certificate authority of a cluster. Each subject gets a directory that is copied to its machine as a whole.
 //!
 //! ```text
-//! <dir>/ca.crt, ca.key, ca.issued                after a revocation, every folder also has ca.crl
+//! <dir>/ca.crt, ca.key, ca.issued                after a revocation, every directory also has ca.crl
 //! <dir>/<node>/ca.crt, node.crt, node.key        after a setup, an access node also has superuser.verifier
 //! <dir>/<role>/ca.crt, client.crt, client.key    after a setup, the superuser also has password
 //! ```
@@ -21,9 +21,9 @@ use rcgen::{
 
 use crate::failure::Failure;
 
-/// File in an access node's folder with the SCRAM verifier of the superuser's first password.
+/// File in an access node's directory with the SCRAM verifier of the superuser's first password.
 pub const VERIFIER_FILE: &str = "superuser.verifier";
-/// File in the folder of the authority with a line for each certificate.
+/// File in the directory of the authority with a line for each certificate.
 const ISSUED_FILE: &str = "ca.issued";
 const AUTHORITY_NAME: &str = "Meridian authority";
 /// Life of an authority: twenty years, since a new one must be brought to every node and client.
@@ -79,7 +79,7 @@ impl Authority {
         Ok(Self { folder: folder.to_owned(), cluster, certificate, issuer, _lock })
     }
 
-    /// Creates or renews a holder's certificate, and returns the holder's folder.
+    /// Creates or renews a subject's certificate, and returns the subject's directory.
     pub fn issue(&self, holder: Holder, name: &str, hosts: &[String], days: u32) -> Result<PathBuf, Failure> {
         let folder = self.folder.join(name);
         let (node, client) = (CertificateFiles::of_node(&folder), CertificateFiles::of_client(&folder));
@@ -97,7 +97,7 @@ impl Authority {
         }
         let key = KeyPair::generate().map_err(Failure::failed)?;
         let mut issued = self.issued()?;
-        // Serials follow the clock, so that a folder restored from a backup repeats none.
+        // Serials follow the clock, so that a directory restored from a backup repeats none.
         let now_us = u64::try_from(since_1970().as_micros()).unwrap_or_default();
         let serial = issued.iter().map(|known| known.serial.saturating_add(1)).fold(now_us, u64::max);
         wanted.serial_number = Some(SerialNumber::from(serial));
@@ -113,7 +113,7 @@ impl Authority {
         Ok(folder)
     }
 
-    /// Revokes all certificates that a holder has had so far. Returns the path of the new list.
+    /// Revokes all certificates that a subject has had so far. Returns the path of the new list.
     pub fn revoke(&self, name: &str) -> Result<PathBuf, Failure> {
         let mut issued = self.issued()?;
         if issued.iter().all(|known| known.name != name) {

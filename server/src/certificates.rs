@@ -1,5 +1,5 @@
-//! The certificates that a node uses: when they end, and why one is refused. Their files may be replaced at any time,
-//! so each question reads them again.
+//! The certificates that a node uses: when they expire, and why one is rejected. Their files may be replaced at any
+//! time, so each call reads them again.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use x509_certificate::rfc5280::Version;
 use crate::failure::Failure;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// Days before the end of a certificate from which the log warns.
+/// Days before a certificate's expiry from which the log warns.
 const WARNING_DAYS: i64 = 30;
 
 /// The files, each with its purpose.
@@ -20,14 +20,14 @@ const WARNING_DAYS: i64 = 30;
 pub struct Certificates(pub Vec<(&'static str, PathBuf)>);
 
 impl Certificates {
-    /// The end of each file's first certificate. A file that cannot be read is left out.
+    /// The expiry of each file's first certificate. A file that cannot be read is left out.
     pub fn ends_us(&self) -> HashMap<String, i64> {
         self.read()
             .map(|(purpose, _, read)| (purpose.to_owned(), read.validity_not_after().timestamp_micros()))
             .collect()
     }
 
-    /// Warns once a day of each certificate that ends soon.
+    /// Warns once a day of each certificate that expires soon.
     pub async fn warn_of_ends(self) {
         loop {
             for (_, path, certificate) in self.read() {
@@ -40,7 +40,7 @@ impl Certificates {
         }
     }
 
-    /// The failure of a start at which a certificate was refused for this `reason`.
+    /// The failure of a start at which a certificate was rejected for this `reason`.
     pub fn failure(&self, reason: String) -> Failure {
         for (purpose, path, certificate) in self.read() {
             let (start, is_authority) = (certificate.validity_not_before(), purpose.ends_with("authority"));

@@ -28,7 +28,7 @@ impl Failure {
         Self { code: EXIT_USAGE, line: one_line(&line.to_string()) }
     }
 
-    /// A failed access to a file or folder. A full disk, a read-only disk and missing permissions have messages of
+    /// A failed access to a file or directory. A full disk, a read-only disk and missing permissions have messages of
     /// their own.
     pub fn path(what: &str, path: &Path, error: &std::io::Error) -> Self {
         let path = path.display();
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_called_by_its_name() {
+    fn full_disk_has_its_own_message() {
         let error = std::io::Error::from(std::io::ErrorKind::StorageFull);
         assert_eq!(
             Failure::path("write to", Path::new("/data"), &error).to_string(),

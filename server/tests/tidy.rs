@@ -1,9 +1,9 @@
-//! What a machine can see of STYLE.md and of the crate map in ARCHITECTURE.md.
+//! Checks the mechanical rules of STYLE.md and the crate map in ARCHITECTURE.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Package folder, and the packages of ours that it may depend on.
+/// Package directory, and the packages of ours that it may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("hyperfunctions", &["proto"]),
@@ -175,8 +175,8 @@ const UPSTREAM: &[&str] = &[
     "worker_threads",
 ];
 
-/// Folders with modules that use one another in a circle, and those modules. The list may only shrink: a module that
-/// has left its circle must be taken out, and none is added.
+/// Directories with modules that use one another in a circle, and those modules. The list may only shrink: a module
+/// that has left its circle must be taken out, and none is added.
 const CIRCLES: &[(&str, &[&str])] = &[
     ("benches/src", &["drivers", "ingest", "reader"]),
     ("datanode/engine/src/shard", &["budget", "unread"]),
@@ -212,7 +212,7 @@ const BARE_SQLSTATES: &[&str] = &["jepsen"];
 const RULES: &str = "docs/internals/protocol.md";
 
 #[test]
-fn packages_depend_along_the_arrows() {
+fn packages_have_only_allowed_dependencies() {
     for (folder, allowed) in ARROWS.iter().chain([&FUZZING]) {
         let text = std::fs::read_to_string(root().join(folder).join("Cargo.toml")).unwrap();
         let wrong = wrong_arrows(&text, allowed);
@@ -241,7 +241,7 @@ fn outside_crates_are_named_where_they_belong() {
 }
 
 #[test]
-fn files_open_with_what_they_are() {
+fn files_open_with_doc_comment() {
     check_all(|_, source| if source.text.starts_with("//! ") { vec![] } else { vec!["has no `//!` head".to_owned()] });
 }
 
@@ -356,7 +356,7 @@ fn sqlstates_have_names() {
 }
 
 #[test]
-fn words_are_ours() {
+fn identifiers_avoid_banned_words() {
     check_all(|path, source| {
         let mut faults = source.foreign_words();
         let names =
@@ -377,7 +377,7 @@ fn every_file_belongs_to_a_module() {
         if is_root {
             return vec![];
         }
-        // `a/mod.rs` is module `a` of the folder above; `a/b.rs` is module `b` of `a`.
+        // `a/mod.rs` is module `a` of the directory above; `a/b.rs` is module `b` of `a`.
         let (module, folder) = if stem == "mod" {
             (folder.file_name().unwrap().to_str().unwrap(), folder.parent().unwrap())
         } else {
@@ -385,7 +385,7 @@ fn every_file_belongs_to_a_module() {
         };
         let parents =
             [folder.join("mod.rs"), folder.join("lib.rs"), folder.join("main.rs"), folder.with_extension("rs")];
-        // A folder of a package's `tests/` is a module of the test files beside it.
+        // A directory of a package's `tests/` is a module of the test files beside it.
         let beside = std::fs::read_dir(root().join(folder)).into_iter().flatten().flatten();
         let tests = beside.map(|entry| folder.join(entry.file_name())).filter(|_| folder.ends_with("tests"));
         let declared = parents.into_iter().chain(tests).any(|parent| {
@@ -459,7 +459,7 @@ fn reaches(pairs: &BTreeSet<(String, String)>, from: &str, to: &str) -> bool {
     seen.contains(to)
 }
 
-/// The package's source folder, then the path of the module that a file holds.
+/// The package's source directory, then the path of the module that a file holds.
 fn module_of(file: &str) -> Vec<String> {
     let (package, within) = file.split_once("/src/").unwrap();
     let names = within.trim_end_matches(".rs").split('/').filter(|name| !["lib", "main", "mod"].contains(name));
@@ -763,7 +763,7 @@ fn words_of(identifier: &str) -> Vec<String> {
     words
 }
 
-/// A test of tests: what is planted must be found, and what is right must pass.
+/// Tests of the checks: planted faults must be found, and correct code must pass.
 mod planted {
     use super::*;
 
@@ -772,14 +772,14 @@ mod planted {
     }
 
     #[test]
-    fn a_wrong_arrow_is_found() {
+    fn forbidden_dependency_is_found() {
         let manifest =
             "[dependencies]\nmeridian-proto = \"1\"\n[dev-dependencies]\nmeridian-planner = \"1\"\ntokio = \"1\"\n";
         assert_eq!(wrong_arrows(manifest, &["proto"]), ["planner"]);
     }
 
     #[test]
-    fn a_wrong_order_is_found_in_every_folder() {
+    fn a_wrong_order_is_found_in_every_directory() {
         let check = |a: &str, b: &str, circles| {
             let files = [
                 ("x/src/lib.rs", "mod f;"),
@@ -816,7 +816,7 @@ mod planted {
     }
 
     #[test]
-    fn what_is_unfinished_is_found() {
+    fn unfinished_code_is_found() {
         for text in ["dbg!(x);", "todo!()", "// let x = 1;", "// self.call(x);", "// TODO: later", "    // }"] {
             assert_eq!(source(text).unfinished().len(), 1, "{text}");
         }

@@ -373,7 +373,7 @@ fn integers_of(values: &Values) -> &[i64] {
 }
 
 /// # Panics
-/// When the values are not texts. Text codecs are only used for texts.
+/// When the values are not strings. Text codecs are only used for strings.
 fn texts_of(values: &Values) -> &Texts {
     match values {
         Values::Texts(texts) => texts,

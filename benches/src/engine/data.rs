@@ -25,7 +25,7 @@ pub enum Values {
     Texts(Texts),
 }
 
-/// Texts in one buffer. Each one ends at the next offset.
+/// Strings in one buffer. Each one ends at the next offset.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Texts {
     pub offsets: Vec<i32>,
@@ -51,7 +51,7 @@ impl Texts {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &str> {
-        (0..self.len()).map(|row| std::str::from_utf8(self.get(row)).expect("made of texts"))
+        (0..self.len()).map(|row| std::str::from_utf8(self.get(row)).expect("made of strings"))
     }
 }
 

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_bits_come_back() {
+    fn arbitrary_bits_round_trip() {
         let mut random = ChaCha8Rng::seed_from_u64(1);
         for _ in 0..50 {
             let shift = random.random_range(0..64);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_regular_clock_takes_a_bit_a_value_and_so_does_a_constant() {
+    fn regular_times_and_constants_take_one_bit() {
         let times = (0..8000).map(|step| step * 10_000_000);
         assert!(encode_deltas(times).len() < 1100);
         assert!(encode_xor([7.5f64.to_bits(); 8000].into_iter()).len() < 1100);

@@ -31,7 +31,7 @@ use crate::tsbs::{HostRows, Workload};
 
 /// Rows in one write, the same as a gateway sends at once.
 const WRITE_ROWS: usize = 8192;
-/// Writes in flight. A connection sends further pieces while earlier ones are being written.
+/// Writes in flight. A connection sends further batches while earlier ones are being written.
 const WRITES_AT_ONCE: usize = 4;
 const BATCH_ROWS: usize = 8192;
 /// Memory for rows, large enough that nothing is flushed before it is measured.
@@ -99,7 +99,7 @@ impl Producer {
     }
 }
 
-/// Writes the workload into a new folder in `folder`, and measures every step.
+/// Writes the workload into a new directory in `folder`, and measures every step.
 pub fn run(folder: &Path, workload: Workload) -> Result<Vec<Figure>, Error> {
     let folder = tempfile::tempdir_in(folder)?;
     let limits = Limits::measure();
@@ -168,7 +168,7 @@ fn log_figures(workload: Workload) -> Result<Vec<Figure>, Error> {
     ])
 }
 
-/// Writes all pieces. Returns the seconds until they are durable.
+/// Writes all write batches. Returns the seconds until they are durable.
 async fn write(shard: &Shard, chunk: &TestChunk, mut producer: Producer, pieces: Vec<Bytes>) -> Result<f64, Error> {
     let writes: Vec<_> = pieces.into_iter().map(|rows| producer.next(chunk, rows)).collect();
     let started = Instant::now();

@@ -28,7 +28,7 @@ const MEMORY_BYTES: usize = 4 << 30;
 /// Size of the plain file, which is overwritten in a loop. It is as large as a log file.
 const FILE_BYTES: usize = 64 << 20;
 
-/// Measures appends of `batch_rows` rows, for `time` with each number of writers, in a new folder in `folder`.
+/// Measures appends of `batch_rows` rows, for `time` with each number of writers, in a new directory in `folder`.
 pub fn run(folder: &Path, batch_rows: usize, time: Duration) -> Result<Vec<Figure>, Error> {
     let folder = tempfile::tempdir_in(folder)?;
     let workload = Workload { hosts: batch_rows.max(1) as u32, steps: 1, decimals: 2, seed: 1 };

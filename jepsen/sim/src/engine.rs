@@ -1,6 +1,6 @@
-//! Simulates a shard on a bad disk. Clients write, stage, decide, flush, compact, compress and read. The power can fail
-//! at any disk operation, writes can fail or be lost, the disk can be full, and stored bits can rot. Then the shard is
-//! opened again. Either every acknowledged row is there exactly once, or damage is reported.
+//! Simulates a shard on a bad disk. Clients write rows and intents, commit, flush, compact, compress and read. The
+//! power can fail at any disk operation, writes can fail or be lost, the disk can be full, and stored bits can rot.
+//! Then the shard is opened again. Either every acknowledged row is there exactly once, or damage is reported.
 //!
 //! Some damage cannot be noticed and is not checked: if the last write to the log is lost, the log looks as if it ended
 //! before that write.
@@ -49,7 +49,7 @@ pub enum EnginePlant {
     LogNotSynced,
     SegmentsNotSynced,
     ManifestsNotSynced,
-    /// For folders that lose entries. The names of new and renamed files, or of new folders, are not synced.
+    /// For directories that lose entries. The names of new and renamed files, or of new directories, are not synced.
     FileNamesNotSynced,
     FolderNamesNotSynced,
     /// For failed writes, failed syncs and full disks, whose errors are ignored.
@@ -375,7 +375,7 @@ impl World {
         Ok(())
     }
 
-    /// Repeats unanswered writes of the previous life, and asks for the outcome of unanswered decisions.
+    /// Retries unanswered writes of the previous life, and asks for the outcome of unanswered commits.
     async fn settle(&self, shard: &Shard<SimulatedDisk>) -> Step {
         for (mut write, group) in self.open_writes.take() {
             if self.random(2) == 0 {
@@ -618,7 +618,7 @@ impl World {
         }
     }
 
-    /// All visible rows; `None` if the scan was refused for lack of a resource.
+    /// All visible rows; `None` if the scan was rejected for lack of a resource.
     async fn scan(&self, shard: &Shard<SimulatedDisk>, chunk: ChunkId, snapshot: u64) -> Result<Option<Seen>, End> {
         let epoch = self.epoch();
         if let Err(refusal) = shard.begin_read(chunk, epoch, Ts(snapshot)).await {
@@ -650,7 +650,7 @@ impl World {
         Ok(Some(seen))
     }
 
-    /// Handles a refusal. An expected one lets the client continue or ends the life.
+    /// Handles a rejection. An expected one lets the client continue or ends the life.
     fn over(&self, refusal: &Refusal, what: &str) -> Step {
         match refusal {
             Refusal::DiskFull(_) | Refusal::Memory(_) | Refusal::Overloaded(_) => Ok(()),
@@ -664,7 +664,7 @@ impl World {
     fn refused(&self, what: &str, refusal: &Refusal) -> End {
         match refusal {
             Refusal::Corruption(_) if self.is_damaged_now() => End::Reported,
-            refusal => End::Broken(format!("{what} was refused: {refusal}")),
+            refusal => End::Broken(format!("{what} was rejected: {refusal}")),
         }
     }
 
@@ -754,7 +754,7 @@ pub(crate) fn directory() -> PathBuf {
     PathBuf::from("/data/shard0")
 }
 
-/// Options with small limits, so that flushes, rewrites and refusals happen often.
+/// Options with small limits, so that flushes, rewrites and rejections happen often.
 pub(crate) fn options() -> ShardOptions {
     ShardOptions {
         wal_file_bytes: 32 << 10,

@@ -16,7 +16,7 @@ pub enum Standing {
     /// In flight: all of the rows or none may be visible.
     Flying,
     Acknowledged,
-    /// Refused, aborted, or staged without a decision: none of the rows may be visible.
+    /// Rejected, aborted, or an undecided write intent: none of the rows may be visible.
     Absent,
     /// The client got no answer: all of the rows or none may be visible.
     Unknown,
@@ -76,7 +76,7 @@ impl Ledger {
                 return Err(format!("the {} rows from {} were acknowledged and are gone", group.count, group.first));
             }
             if known == Some(Standing::Absent) && now == Standing::Absent && found > 0 {
-                return Err(format!("the {} rows from {} were refused and are there", group.count, group.first));
+                return Err(format!("the {} rows from {} were rejected but are visible", group.count, group.first));
             }
         }
         if explained as usize != seen.len() {

@@ -5,8 +5,8 @@
 //! `engine` simulates a whole shard with its real log, flushes, compaction and compression. Its disk tears, loses and
 //! misdirects writes, lets bits rot, and crashes at any operation. `ledger` is its clients' knowledge of their rows.
 //!
-//! `model` runs two whole shards as replicas, with updates, deletions and purges, beside a model that counts rows.
-//! It also takes backups of them, and restores each one.
+//! `model` runs two whole shards as replicas, with updates, deletes and purges, beside a model that counts rows. It
+//! also takes backups of them, and restores each one.
 //!
 //! `timelines` starts old copies and clones of a cluster on its store.
 

@@ -50,7 +50,7 @@ const LIVES: u64 = 4;
 /// A bug for a run with backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupBug {
-    /// R35: a capture asks the holders of stages with the timestamp 0.
+    /// R35: a capture looks up the commit records of write intents with the timestamp 0.
     HolderAskedWithZero,
     Engine(Bug),
 }

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn without_time_left_only_the_least_are_run() {
+    fn minimum_seeds_run_past_time_limit() {
         let seeds = Seeds { range: 0..3 * LEAST, time_max: Some(Duration::ZERO) };
         assert_eq!(seeds.run(Ok::<_, ()>).unwrap().len() as u64, LEAST);
     }

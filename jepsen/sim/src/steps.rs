@@ -33,7 +33,7 @@ const OPEN_OPERATIONS: u64 = 30;
 /// The action that is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Flushes rows and a stage from memory, beside an existing segment.
+    /// Flushes rows and a write intent from memory, beside an existing segment.
     Flush,
     Compact,
     Compress,
@@ -76,7 +76,7 @@ pub fn run(act: Act, seed: u64, plant: Option<EnginePlant>) -> Result<StepsSumma
         let disk = base.crash();
         let before = found(&disk, act, Epoch(2)).await?;
         let disk = base.crash();
-        perform(&disk, act, Epoch(2)).await.map_err(|refusal| format!("{act:?} is refused: {refusal}"))?;
+        perform(&disk, act, Epoch(2)).await.map_err(|refusal| format!("{act:?} is rejected: {refusal}"))?;
         let operations = disk.operations();
         let after = found(&disk.crash(), act, Epoch(3)).await?;
         if before == after {
@@ -152,7 +152,7 @@ async fn interrupted(
     let ended = select(performed.boxed_local(), disk.power_lost().boxed_local()).await;
     match ended {
         Either::Left((Ok(()), _)) => Ok((disk.crash(), true)),
-        Either::Left((Err(refusal), _)) => Err(format!("refused: {refusal}")),
+        Either::Left((Err(refusal), _)) => Err(format!("rejected: {refusal}")),
         Either::Right(_) => Ok((disk.crash(), false)),
     }
 }
@@ -173,7 +173,7 @@ async fn check(disk: &SimulatedDisk, act: Act, before: &Found, after: &Found) ->
     }
     let is_done = now == *after;
     if !is_done {
-        perform(&disk, act, Epoch(4)).await.map_err(|refusal| format!("refused afterwards: {refusal}"))?;
+        perform(&disk, act, Epoch(4)).await.map_err(|refusal| format!("rejected afterwards: {refusal}"))?;
         let now = found(&disk.crash(), act, Epoch(5)).await?;
         if now != *after {
             return Err(format!("done again it gives not {after:?}, but {now:?}"));

@@ -1,5 +1,5 @@
-//! A cluster, old copies of its directories and its clones share one store (R44, R45). The catalog with its eras and
-//! the decisions about timelines are the product's code. Rows, rounds, backups and the store are models.
+//! A cluster, old copies of its directories and its clones share one store (R44, R45). The catalog and the decisions
+//! about timelines are the product's code. Rows, rounds, backups and the store are models.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ pub enum TimelineBug {
     PointReused,
     /// A round announces only before its upload.
     RecordUnannounced,
-    /// A cluster takes its own earlier eras for other timelines.
+    /// A cluster takes its own earlier history for other timelines.
     RestartForks,
 }
 
@@ -64,7 +64,7 @@ struct ChunkVersion {
 #[derive(Default)]
 struct Cluster {
     directories: Directories,
-    /// The mark of the leader's process; `None` while the cluster is stopped.
+    /// The nonce of the leader's process; `None` while the cluster is stopped.
     leader: Option<StartMark>,
     uploading: Option<u64>,
     garbage: Vec<u64>,

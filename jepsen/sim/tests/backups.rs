@@ -65,19 +65,19 @@ fn check_wrong_rows<B: Copy + Debug + Sync>(bug: B, run: fn(u64, Option<B>) -> R
 }
 
 #[test]
-fn a_holder_that_is_asked_with_zero_tears_a_transaction() {
+fn commit_lookup_at_zero_tears_transaction() {
     check_caught(BackupBug::HolderAskedWithZero);
 }
 
 #[test]
 #[cfg(debug_assertions)]
-fn an_image_that_is_kept_despite_a_stage_misses_its_commit() {
+fn chunk_backup_reused_despite_intent_misses_commit() {
     check_caught(BackupBug::Engine(Bug::ImageKeptDespiteStage));
 }
 
 #[test]
 #[cfg(debug_assertions)]
-fn an_image_that_is_kept_despite_a_commit_misses_its_rows() {
+fn chunk_backup_reused_despite_commit_misses_rows() {
     check_caught(BackupBug::Engine(Bug::ImageKeptDespiteCommit));
 }
 

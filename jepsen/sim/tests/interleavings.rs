@@ -11,7 +11,7 @@ use jepsen_sim::cluster::{Cluster, Crash, GATEWAYS, Gateway, META, NODES, Summar
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, NodeId};
 
-/// The first primary of chunk X, its backup, a third replica or newcomer, and the only replica of chunk Y.
+/// The first primary of chunk X, its second replica, a third or new one, and the only replica of chunk Y.
 const P: NodeId = NODES[0];
 const B: NodeId = NODES[1];
 const N: NodeId = NODES[2];
@@ -50,7 +50,7 @@ fn check_with(
     summary
 }
 
-/// An open transaction with a row in each chunk; the first chunk is its holder.
+/// An open transaction with a row in each chunk; the first chunk gets its commit record.
 async fn staged(gateway: &Rc<Gateway>, chunks: &[ChunkId]) -> Transaction {
     let mut transaction = gateway.begin();
     for chunk in chunks {
@@ -83,7 +83,7 @@ mod lost_or_doubled {
     use super::*;
 
     #[test]
-    fn a_primary_restarts_without_a_record_that_its_backup_has() {
+    fn primary_restarts_without_replicated_record() {
         let summary = check(&[P, B], &[RestartKeepsEpoch], async |cluster, g, h| {
             cluster.slow_disk(P, 50);
             let restart = async {
@@ -99,7 +99,7 @@ mod lost_or_doubled {
     }
 
     #[test]
-    fn a_write_comes_while_a_newcomer_joins() {
+    fn write_arrives_while_replica_joins() {
         check(&[P, B], &[NoJointAcknowledgement], async |cluster, g, h| {
             cluster.move_chunk(X, &[P, B, N]);
             let mut transaction = staged(g, &[X]).await;
@@ -116,7 +116,7 @@ mod lost_or_doubled {
     }
 
     #[test]
-    fn a_record_reaches_one_of_two_backups_before_two_failovers() {
+    fn record_reaches_one_of_two_replicas_before_two_failovers() {
         check(&[P, B, N], &[ServeBeforeAligned, FlushBeforeAcknowledged], async |cluster, g, h| {
             cluster.network.set(P, N, Cut);
             assert!(insert_and(g, fail_over(cluster)).await);
@@ -141,7 +141,7 @@ mod lost_or_doubled {
     }
 
     #[test]
-    fn the_holder_is_dropped_before_a_participant_has_heard() {
+    fn record_chunk_is_dropped_before_resolution() {
         check(&[P, B], &[DropTheHolder], async |cluster, g, h| {
             assert!(staged(g, &[X, Y]).await.decide(true).await.unwrap().is_some());
             let undecided = staged(h, &[X, Y]).await;
@@ -154,7 +154,7 @@ mod lost_or_doubled {
     }
 
     #[test]
-    fn the_holder_moves_before_a_participant_has_heard() {
+    fn record_chunk_moves_before_resolution() {
         check(&[P], &[ReaderAsksNobody], async |cluster, g, h| {
             let transaction = staged(g, &[X, Y]).await;
             transaction.decide(true).await.unwrap();
@@ -181,7 +181,7 @@ mod lost_or_doubled {
     }
 
     #[test]
-    fn after_a_power_cut_the_backup_with_a_bad_last_block_starts_first() {
+    fn replica_with_torn_wal_starts_first_after_power_cut() {
         check(&[P, B], &[RotTakenForTorn], async |cluster, g, _| {
             assert!(g.execute(X, Insert).await);
             cluster.crash(P, Crash::TornTail);
@@ -194,7 +194,7 @@ mod lost_or_doubled {
     }
 
     #[test]
-    fn deletions_come_before_and_after_a_copy() {
+    fn tombstones_surround_replica_copy() {
         check(&[P], &[], async |cluster, g, _| {
             assert!(staged(g, &[X; 12]).await.end(true).await);
             cluster.network.set(P, N, Slow(10));
@@ -218,7 +218,7 @@ mod lost_or_doubled {
     }
 
     #[test]
-    fn a_full_disk_refuses_a_record_that_the_backup_has() {
+    fn full_disk_rejects_replicated_record() {
         check(&[P, B], &[], async |cluster, g, _| {
             cluster.fill_disk(P, true);
             assert!(insert_and(g, async { cluster.heal() }).await);
@@ -240,7 +240,7 @@ mod wrong_without_faults {
     }
 
     #[test]
-    fn the_other_gateway_has_not_heard_of_a_new_chunk() {
+    fn stale_gateway_misses_new_chunk() {
         check(&[P], &[StaleView], async |cluster, g, h| {
             assert_eq!(h.count().await, Ok(0));
             assert!(g.execute(cluster.create_chunk(replicas(&[N])), Insert).await);
@@ -249,7 +249,7 @@ mod wrong_without_faults {
     }
 
     #[test]
-    fn an_old_timestamp_is_at_hand_after_a_commit() {
+    fn stale_timestamp_is_available_after_commit() {
         check(&[P], &[CachedTimestamp, UnconfirmedTimestamp], async |cluster, g, h| {
             assert_eq!(h.count().await, Ok(0));
             cluster.change_leader();
@@ -261,7 +261,7 @@ mod wrong_without_faults {
     }
 
     #[test]
-    fn a_reader_passes_a_participant_before_the_stage_arrives() {
+    fn reader_passes_participant_before_intent_arrives() {
         check(&[P], &[CommitBeforeLastStage], async |_, g, h| {
             let mut transaction = staged(g, &[X]).await;
             let planned = transaction.plan(Y, Insert).await.unwrap();
@@ -293,7 +293,7 @@ mod wrong_without_faults {
     }
 
     #[test]
-    fn a_backup_is_read_before_it_knows_what_is_acknowledged() {
+    fn replica_is_read_before_it_learns_of_acknowledgement() {
         check(&[P, B], &[BackupServesReads], async |_, g, _| {
             assert!(g.execute(X, Insert).await);
             let snapshot = g.snapshot().await.unwrap();
@@ -302,7 +302,7 @@ mod wrong_without_faults {
     }
 
     #[test]
-    fn a_deletion_hits_a_row_whose_commit_only_the_holder_knows() {
+    fn tombstone_hits_committed_unresolved_intent() {
         check(&[P, B], &[OutcomeNotLogged], async |cluster, g, h| {
             staged(g, &[Y, X]).await.decide(true).await.unwrap();
             assert!(h.execute(X, Delete).await);
@@ -312,7 +312,7 @@ mod wrong_without_faults {
     }
 
     #[test]
-    fn a_key_is_staged_by_another_transaction_even_over_a_failover() {
+    fn intent_holds_its_key_across_failover() {
         check(&[P, B], &[], async |cluster, g, h| {
             let mut first = g.begin();
             first.run(X, Upsert(1)).await.unwrap();
@@ -325,7 +325,7 @@ mod wrong_without_faults {
     }
 
     #[test]
-    fn a_deletion_meets_a_staged_deletion() {
+    fn tombstone_meets_uncommitted_tombstone() {
         check(&[P], &[], async |_, g, h| {
             assert!(g.execute(X, Insert).await);
             let mut first = g.begin();
@@ -380,7 +380,7 @@ mod wrong_under_faults {
     }
 
     #[test]
-    fn a_participant_still_takes_the_deposed_primary_for_the_holder() {
+    fn participant_asks_deposed_primary_for_commit_record() {
         check(&[P, B], &[QuestionByOldView], async |cluster, g, h| {
             let transaction = staged(g, &[X, Y]).await;
             [(P, META), (META, P), (META, D)].into_iter().for_each(|(from, to)| cluster.network.set(from, to, Cut));
@@ -393,7 +393,7 @@ mod wrong_under_faults {
     }
 
     #[test]
-    fn a_stuck_gateway_stages_and_commits_after_the_abort() {
+    fn stuck_gateway_writes_and_commits_after_abort() {
         check(&[P, B], &[], async |cluster, g, h| {
             let mut transaction = staged(g, &[X, Y]).await;
             cluster.process(G).unwrap().pause();
@@ -405,7 +405,7 @@ mod wrong_under_faults {
     }
 
     #[test]
-    fn a_stage_arrives_again_after_its_transaction_was_forgotten() {
+    fn duplicate_intent_arrives_for_forgotten_transaction() {
         for commit in [false, true] {
             check(&[P, B], &[], async |cluster, g, h| {
                 cluster.network.set(G, P, Slow(500));
@@ -419,7 +419,7 @@ mod wrong_under_faults {
     }
 
     #[test]
-    fn a_long_transaction_is_renewed_at_its_holder_only() {
+    fn long_transaction_renews_only_at_record_chunk() {
         check(&[P, B], &[], async |cluster, g, h| {
             let transaction = staged(g, &[X, Y]).await;
             cluster.network.set(G, D, Cut);
@@ -493,7 +493,7 @@ mod progress {
     use super::*;
 
     #[test]
-    fn too_few_replicas_refuse_writes_and_serve_reads() {
+    fn too_few_replicas_reject_writes_and_serve_reads() {
         check_with(&ReplicaSet { in_sync_min: 2, ..replicas(&[P, B]) }, &[], async |cluster, g, _| {
             cluster.crash(B, Crash::LostTail);
             assert_eq!(g.begin().run(X, Insert).await.unwrap_err().sqlstate(), "08007", "logged before the shrink");
@@ -512,18 +512,18 @@ mod progress {
     }
 
     #[test]
-    fn a_follower_that_is_cut_off_delays_nobody_and_gets_a_new_copy() {
+    fn isolated_lagging_replica_delays_nobody_and_is_recopied() {
         let followed = ReplicaSet { followers: vec![N], ..replicas(&[P, B]) };
         let summary = check_with(&followed, &[], async |cluster, g, _| {
             cluster.isolate(N);
             assert!(staged(g, &[X; 60]).await.end(true).await);
             assert_eq!(cluster.set_of(X), followed);
         });
-        assert_eq!(summary["copies"], 2, "the primary's records do not wait for a follower without limit");
+        assert_eq!(summary["copies"], 2, "the primary keeps a bounded log for a lagging replica");
     }
 
     #[test]
-    fn a_distant_follower_joins_under_steady_writes() {
+    fn distant_replica_joins_under_steady_writes() {
         check(&[P], &[], async |cluster, g, h| {
             cluster.network.set(P, N, Slow(8));
             cluster.move_chunk(X, &[P, N]);
@@ -541,7 +541,7 @@ mod progress {
     }
 
     #[test]
-    fn a_slow_backup_is_removed_only_if_it_can_be_spared() {
+    fn slow_replica_is_removed_only_if_redundant() {
         for in_sync_min in [1, 2] {
             check_with(&ReplicaSet { in_sync_min, ..replicas(&[P, B]) }, &[], async |cluster, g, _| {
                 cluster.slow_disk(B, 600);

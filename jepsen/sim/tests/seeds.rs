@@ -15,7 +15,7 @@ const EVENTS: [&str; 20] = [
     "aborts",
     "commits",
     "commits of several chunks in one sync",
-    "commits with the holder's writes",
+    "commits with buffered writes",
     "conflicts",
     "copies",
     "crashes",

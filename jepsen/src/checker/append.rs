@@ -16,7 +16,7 @@ pub fn check(operations: &[Operation], violations: &mut Violations) {
         for row in shown {
             let (id, count, marks) = (row[0], row[1], row[2]);
             let Some(&Call::Append { rows, .. }) = set.write(id).map(|write| &write.call) else { continue };
-            // Equal marks carry over when they are added, so their sum has fewer bits than terms.
+            // Equal markers carry over when they are added, so their sum has fewer bits than terms.
             if count > i64::from(marks.count_ones()) {
                 violations.add(Anomaly::Doubled, format!("append {id}"), read);
             } else if marks != (1 << rows) - 1 {

@@ -12,7 +12,7 @@ use super::cycles::{Graph, Span};
 use super::violations::{Anomaly, Violations};
 use crate::history::{Call, Operation, Rows, Step};
 
-/// All that was done to one list.
+/// All operations on one list.
 #[derive(Default)]
 struct List<'a> {
     /// By element.

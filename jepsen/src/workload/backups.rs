@@ -116,7 +116,7 @@ async fn execute(gateway: SocketAddr, statement: &str) -> Result<(), Error> {
     insist(gateway, statement, async |session: &Session| session.texts(statement).await.map(drop)).await
 }
 
-/// Repeats a call only while it is surely not applied, which a busy machine can cause without any fault.
+/// Retries a call only while it is surely not applied, which a busy machine can cause without any fault.
 async fn insist<T>(
     gateway: SocketAddr,
     what: &str,

@@ -116,7 +116,7 @@ test("the overview shows nodes, load and the last backup", async () => {
   await shoot("overview");
 });
 
-test("the map has a box for each copy of a chunk", async () => {
+test("the map has a box for each replica of a chunk", async () => {
   await visit("Hypertables");
   await sees("tr", /public\.readings.* ×/);
   await page.locator("rect.compressed").first().waitFor();

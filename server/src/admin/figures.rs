@@ -1,5 +1,5 @@
-//! The figures that the parts of the process count. They are collected when somebody asks for them: the admin port,
-//! or an access node through the service `Usage`.
+//! The metric values of this process. They are collected on request: by the admin port, or by an access node through
+//! the service `Usage`.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::certificates::now_us;
 /// Longest wait for the meta leader or for the disk. A scrape must succeed when they hang.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// The parts that provide figures. They are added as the roles start.
+/// The components that provide metrics. They are added as the roles start.
 #[derive(Clone)]
 pub struct Sources(Arc<Parts>);
 
@@ -32,7 +32,7 @@ struct Parts {
     data: Arc<RwLock<Option<DataNode>>>,
     cluster: OnceLock<Cluster>,
     access: OnceLock<AccessSource>,
-    /// The leader's last word on the chunks.
+    /// The leader's latest placement status.
     placement: Mutex<Option<wire::PlacementStatus>>,
 }
 

@@ -1,4 +1,4 @@
-//! The phase of the process and the troubles of its parts, as health probes see them.
+//! The phase of the process and the faults of its components, as health probes see them.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_serves_is_not_ready_while_a_part_of_it_is_stuck() {
+    fn stuck_component_makes_node_not_ready() {
         let health = Health::default();
         health.watch_data(|| Some("shard 1 does not answer".to_owned()));
         assert_eq!(health.reason_not_ready().as_deref(), Some("starting: the process starts"));

@@ -1,4 +1,4 @@
-//! Figures in Prometheus' text form. A node has only the metrics of its roles.
+//! Metrics in Prometheus' text format. A node has only the metrics of its roles.
 
 use meridian_client::cluster::CatalogView;
 use meridian_planner::archive_period;
@@ -31,20 +31,20 @@ type Labels = Vec<(&'static str, String)>;
 
 const ACCESS_COUNTERS: &[AccessMetric] = &[
     ("meridian_sql_connections_total", "SQL connections accepted.", |f| f.counters.connections.get()),
-    ("meridian_sql_connections_refused_total", "SQL connections refused.", |f| f.counters.connections_refused.get()),
+    ("meridian_sql_connections_refused_total", "SQL connections rejected.", |f| f.counters.connections_refused.get()),
     ("meridian_sql_statements_total", "SQL statements begun.", |f| f.counters.statements.get()),
     ("meridian_sql_rows_sent_total", "Rows sent to SQL clients.", |f| f.counters.rows_sent.get()),
     ("meridian_sql_rows_received_total", "Rows taken from SQL clients by COPY.", |f| f.counters.rows_copied.get()),
     ("meridian_sql_sent_bytes_total", "Bytes sent to SQL clients.", |f| f.counters.bytes_sent.get()),
     ("meridian_sql_received_bytes_total", "Bytes received from SQL clients.", |f| f.counters.bytes_received.get()),
-    ("meridian_plan_cache_hits_total", "Queries that used a kept plan.", |f| f.plans.hits),
-    ("meridian_plan_cache_misses_total", "Queries that were planned for want of one.", |f| f.plans.misses),
+    ("meridian_plan_cache_hits_total", "Queries that used a cached plan.", |f| f.plans.hits),
+    ("meridian_plan_cache_misses_total", "Queries that found no cached plan.", |f| f.plans.misses),
 ];
 
 const ACCESS_GAUGES: &[AccessMetric] = &[
     ("meridian_sql_connections", "SQL connections open.", |f| f.counters.connections_open.get()),
-    ("meridian_plan_cache_plans", "Plans that are kept.", |f| f.plans.templates),
-    ("meridian_plan_cache_bytes", "Memory of kept plans, estimated.", |f| f.plans.bytes),
+    ("meridian_plan_cache_plans", "Plans in the plan cache.", |f| f.plans.templates),
+    ("meridian_plan_cache_bytes", "Memory of cached plans, estimated.", |f| f.plans.bytes),
     ("meridian_raft_term", "Term of the meta group.", |f| f.member.term),
     ("meridian_raft_applied_index", "Last entry of the meta group applied here.", |f| f.member.applied),
     ("meridian_raft_is_leader", "1 if this node leads the meta group.", |f| {
@@ -56,11 +56,11 @@ const ACCESS_GAUGES: &[AccessMetric] = &[
 ];
 
 const PLACEMENT_GAUGES: &[PlacementMetric] = &[
-    ("meridian_chunks_under_replicated", "Chunks with too few live copies in sync.", |p| p.under_replicated),
+    ("meridian_chunks_under_replicated", "Chunks with too few in-sync replicas up.", |p| p.under_replicated),
     ("meridian_chunks_unavailable", "Chunks without a live primary.", |p| p.unavailable),
     ("meridian_chunks_read_only", "Chunks below their table's min_in_sync_replicas.", |p| p.read_only),
     ("meridian_chunks_to_move", "Chunks with a move or repair that is not done.", |p| p.move_count),
-    ("meridian_copies_damaged", "Damaged copies that no other copy can replace.", |p| {
+    ("meridian_copies_damaged", "Damaged replicas with no intact replica to repair from.", |p| {
         p.damaged.iter().filter(|copy| !copy.is_in_tier).count() as u64
     }),
     ("meridian_tiered_chunks_damaged", "Chunks with a missing or damaged object in the tier.", |p| {
@@ -69,8 +69,8 @@ const PLACEMENT_GAUGES: &[PlacementMetric] = &[
 ];
 
 const STORE_COUNTERS: &[(&str, &str, RequestEvent)] = &[
-    ("meridian_store_requests_total", "Requests sent to S3, with their repetitions.", RequestEvent::Attempt),
-    ("meridian_store_retries_total", "Repetitions of requests to S3 that failed or hung.", RequestEvent::Retry),
+    ("meridian_store_requests_total", "Requests sent to S3, including retries.", RequestEvent::Attempt),
+    ("meridian_store_retries_total", "Retries of requests to S3 that failed or hung.", RequestEvent::Retry),
     ("meridian_store_failures_total", "Requests to S3 or a directory that failed for good.", RequestEvent::Failure),
 ];
 
@@ -93,7 +93,7 @@ const SHARD_GAUGES: &[ShardMetric] = &[
 const SHARD_COUNTERS: &[ShardMetric] = &[
     ("meridian_shard_page_cache_hits_total", "Pages that were found in the page cache.", |s| s.page_cache_hits),
     ("meridian_shard_page_cache_misses_total", "Pages that were not found in the page cache.", |s| s.page_cache_misses),
-    ("meridian_shard_page_read_ahead_total", "Pages that a scan had read before it came to them.", |s| {
+    ("meridian_shard_page_read_ahead_total", "Pages that scans have read ahead.", |s| {
         s.page_read_ahead
     }),
 ];
@@ -105,7 +105,7 @@ struct Families(Vec<MetricFamily>);
 pub fn render(figures: &Figures, has_quorum: bool, is_ready: bool) -> prometheus::Result<String> {
     let mut all = Families::default();
     let version = vec![("version", Version::current().number.to_owned())];
-    all.labelled(GAUGE, "meridian_build_info", "What this binary is; always 1.", [(version, 1)]);
+    all.labelled(GAUGE, "meridian_build_info", "This binary's version; always 1.", [(version, 1)]);
     all.gauge(
         "meridian_has_quorum",
         "1 if this node reaches a meta leader with a quorum.",
@@ -141,8 +141,8 @@ impl Families {
             self.gauge("process_threads", "Threads.", resources.threads as f64);
             self.gauge("process_open_fds", "Open files and sockets.", files.count() as f64);
         }
-        self.gauge("meridian_disk_free_bytes", "Free space for the node's folder.", process.disk_free_bytes as f64);
-        self.gauge("meridian_disk_size_bytes", "Size of the disk of the node's folder.", process.disk_bytes as f64);
+        self.gauge("meridian_disk_free_bytes", "Free space of the data directory.", process.disk_free_bytes as f64);
+        self.gauge("meridian_disk_size_bytes", "Size of the data directory's disk.", process.disk_bytes as f64);
         let ends = process.certificate_ends_us.iter();
         let ends = ends.map(|(purpose, us)| (vec![("certificate", purpose.clone())], us.unsigned_abs() / 1_000_000));
         self.labelled(
@@ -233,11 +233,11 @@ impl Families {
         self.counter("meridian_rows_read_total", "Rows that scans have read.", rows.rows_read as f64);
         self.histogram(
             "meridian_commit_duration_seconds",
-            "Time until all copies hold a commit.",
+            "Time until all in-sync replicas hold a commit.",
             data.commits.as_ref(),
         );
         self.histogram("meridian_wal_sync_duration_seconds", "Time to write and sync the log.", data.syncs.as_ref());
-        self.gauge("meridian_replication_lag_records", "Most records that a copy lacks.", data.lag_records as f64);
+        self.gauge("meridian_replication_lag_records", "Largest replica lag in records.", data.lag_records as f64);
         for (kind, metrics) in [(GAUGE, SHARD_GAUGES), (COUNTER, SHARD_COUNTERS)] {
             for (name, help, value) in metrics {
                 self.labelled(kind, name, help, by("shard", shards.iter().map(|of| (of.shard, value(of)))));
@@ -280,7 +280,7 @@ impl Families {
     }
 
     fn add(&mut self, kind: MetricType, name: &str, help: &str, metrics: Vec<Metric>) {
-        // The encoder refuses a family without metrics.
+        // The encoder rejects a family without metrics.
         if metrics.is_empty() {
             return;
         }

@@ -1,4 +1,4 @@
-//! The operating system's figures of this process and its disk.
+//! The operating system's usage counters for this process and its disk.
 
 use std::path::PathBuf;
 

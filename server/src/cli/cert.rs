@@ -19,8 +19,8 @@ Examples:
 
 #[derive(Debug, Args)]
 pub struct CertArgs {
-    /// Folder of the authority; each node and client gets a folder in it
-    #[arg(long, global = true, value_name = "FOLDER", default_value = "certs")]
+    /// Directory of the authority; each node and client gets a directory in it
+    #[arg(long, global = true, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
     /// Days until the certificate of a node or client expires
     #[arg(long, global = true, default_value_t = 1826, value_parser = clap::value_parser!(u32).range(..=7305))]
@@ -98,7 +98,7 @@ pub fn run(CertArgs { dir, days, verb }: CertArgs) -> Result<(), Failure> {
         CertVerb::CreateClient { role } => create_client(&Authority::open(&dir)?, &role, days).map(drop),
         CertVerb::Revoke { name } => {
             let list = Authority::open(&dir)?.revoke(&name)?;
-            print_line(&format!("{}: copy it beside ca.crt on every node; each then refuses {name}", list.display()))
+            print_line(&format!("{}: copy it beside ca.crt on every node; each then rejects {name}", list.display()))
         }
     }
 }
@@ -137,7 +137,7 @@ fn create_client(authority: &Authority, role: &str, days: u32) -> Result<PathBuf
 }
 
 impl Nodes {
-    /// All nodes with their roles. Names are folders, so they must differ.
+    /// All nodes with their roles. Names are directories, so they must differ.
     fn list(self) -> Result<Vec<(Holder, NodeHosts)>, Failure> {
         let roles = [(Holder::Access, self.access), (Holder::Data, self.data), (Holder::All, self.node)];
         let all: Vec<_> = roles.into_iter().flat_map(|(holder, nodes)| std::iter::repeat(holder).zip(nodes)).collect();

@@ -50,8 +50,8 @@ pub struct ClusterArgs {
         value_parser = parse_address
     )]
     cluster: Vec<String>,
-    /// The folder of the client `meridian` from `meridian cert`, for a cluster with certificates
-    #[arg(long, env = "MERIDIAN_CERTS", value_name = "FOLDER", value_parser = open_credentials)]
+    /// The directory of the client `meridian` from `meridian cert`, for a cluster with certificates
+    #[arg(long, env = "MERIDIAN_CERTS", value_name = "DIR", value_parser = open_credentials)]
     certs: Option<Arc<Credentials>>,
     /// Seconds to wait for an answer
     #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_DEFAULT_S)]
@@ -75,7 +75,7 @@ pub enum ClusterVerb {
     Init {
         #[command(flatten)]
         cluster: ClusterArgs,
-        /// Copies of each chunk of a hypertable that does not say; stored as the setting
+        /// Replicas of each chunk of a hypertable that sets none; stored as the setting
         /// timescaledb.hypertable_replication_factor_default
         #[arg(long, value_name = "COPIES", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=32_767))]
         replication_factor: u32,
@@ -117,8 +117,8 @@ pub enum NodeVerb {
     Drain(moves::DrainArgs),
     /// Take a node out of the cluster; a data node must hold no chunks
     #[command(after_help = "\
-The process of a node that was removed ends by itself, and one with both roles as a whole. To come in again a node needs
-an empty folder.
+The process of a node that was removed ends by itself, and one with both roles as a whole. To join again, a node needs
+an empty data directory.
 
 Examples:
   meridian node remove dn4
@@ -128,7 +128,7 @@ Examples:
         /// have the same name, only the id tells which one is meant
         #[arg(value_name = "NODE")]
         node: String,
-        /// Refuse unless the cluster has this id, as `cluster status` shows it
+        /// Fail unless the cluster has this id, as `cluster status` shows it
         #[arg(long, value_name = "ID")]
         cluster_id: Option<String>,
         #[command(flatten)]
@@ -230,7 +230,7 @@ impl ClusterArgs {
         }
     }
 
-    /// The first end of a certificate on each live node that answers; none in a cluster without certificates.
+    /// The earliest certificate expiry on each live node that answers; none in a cluster without certificates.
     async fn certificate_ends(&self, status: &wire::StatusResponse) -> CertificateEnds {
         let channels = Channels::with_credentials(self.certs.clone());
         let ask = async |node: &wire::Node| {
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_never_heard_of_is_not_called_dead() {
+    fn node_without_first_heartbeat_is_not_dead() {
         let dead = |incarnation| {
             let state = wire::NodeState::Dead.into();
             wire::Node { state, incarnation, ..node(2, wire::NodeRole::Data, "dn1") }
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_found_by_its_name_if_only_one_has_it() {
+    fn node_is_found_by_unique_name() {
         let nodes = [
             node(1, wire::NodeRole::Access, "n1"),
             node(2, wire::NodeRole::Data, "n1"),

@@ -92,7 +92,7 @@ mod tests {
     use crate::config::Sources;
 
     #[test]
-    fn what_show_prints_is_a_config_file_that_means_the_same() {
+    fn config_show_round_trips() {
         let flags = vec![("cluster.join".to_owned(), "a:1,b:2".to_owned(), "--join".to_owned())];
         let settings = Settings::load(&Sources { flags, ..Sources::default() }).unwrap();
         let folder = tempfile::tempdir().unwrap();

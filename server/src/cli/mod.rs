@@ -69,7 +69,7 @@ Examples:
     /// Create certificates for nodes and clients
     #[command(after_help = cert::EXAMPLES)]
     Cert(cert::CertArgs),
-    /// Run a cluster of six processes with real data, in a temporary folder
+    /// Run a cluster of six processes with real data, in a temporary directory
     #[command(after_help = "Example: meridian demo --exit")]
     Demo(crate::demo::DemoArgs),
     /// Load Parquet, CSV or JSON files, and infer their table
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_on_the_command_line_is_told_in_one_line() {
+    fn usage_error_is_one_line() {
         let check = |arguments: &[&str], expected: &str| {
             let error = Cli::try_parse_from(["meridian"].iter().chain(arguments)).unwrap_err();
             assert_eq!(told(&error).to_string(), format!("{expected}; `--help` tells more"));

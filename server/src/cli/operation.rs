@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::import::connection::{Server, Tried, first_row, literal, reason};
 use crate::signals::Stop;
 
-/// Pause between two looks at the progress.
+/// Interval between two polls of the progress.
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
@@ -42,7 +42,7 @@ pub fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<()
     let runtime =
         tokio::runtime::Runtime::new().map_err(|error| Failure::failed(format!("could not start: {error}")))?;
     let result = runtime.block_on(command);
-    // A thread that hangs in a folder's mount must not keep the process.
+    // A thread that hangs in a directory's mount must not keep the process.
     runtime.shutdown_background();
     result
 }

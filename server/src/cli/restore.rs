@@ -27,7 +27,7 @@ pub struct RestoreArgs {
     /// The cluster that took the backup, if the store has those of several; `meridian backup list` shows the ids
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
-    /// Copies of each chunk of a hypertable, in place of as many as it had
+    /// Replicas of each chunk of a hypertable, in place of its former number
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
     /// Restore only this database, beside those that the cluster has

@@ -19,15 +19,15 @@ pub struct ConfigArgs {
     /// Configuration file (TOML); also MERIDIAN_CONFIG
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    #[arg(long, value_name = "ROLE", help = with_default("What this process is: all, access or data", "node.role"))]
+    #[arg(long, value_name = "ROLE", help = with_default("Role of this process: all, access or data", "node.role"))]
     role: Option<String>,
     /// Name of the node
     #[arg(long)]
     name: Option<String>,
-    #[arg(long, value_name = "PATH", help = with_default("Folder that this node alone writes to", "node.data_dir"))]
+    #[arg(long, value_name = "PATH", help = with_default("Data directory, for this node alone", "node.data_dir"))]
     data_dir: Option<String>,
-    /// This node's folder from `meridian cert`: TLS for nodes and clients
-    #[arg(long, value_name = "FOLDER")]
+    /// This node's directory from `meridian cert`: TLS for nodes and clients
+    #[arg(long, value_name = "DIR")]
     certs: Option<String>,
     /// Access nodes of the cluster to join, separated by commas
     #[arg(long, value_name = "ADDRESSES")]
@@ -35,7 +35,7 @@ pub struct ConfigArgs {
     /// Rack or zone of the node; a chunk's replicas lie in different ones, and so do the voters
     #[arg(long)]
     zone: Option<String>,
-    #[arg(long, value_name = "TIME", help = with_default("Time after which the copies of a dead data node are replaced", "cluster.repair_after"))]
+    #[arg(long, value_name = "TIME", help = with_default("Time after which a dead data node's replicas are replaced", "cluster.repair_after"))]
     repair_after: Option<String>,
     #[arg(long, value_name = "ADDRESS", help = with_default("Address for SQL", "sql.listen"))]
     sql_listen: Option<String>,

@@ -34,7 +34,7 @@ pub enum Form {
     Flag,
     /// A URL without credentials.
     Url,
-    /// A text that is never shown, and that no command line may carry.
+    /// A string that is never shown, and that no command line may carry.
     Secret,
 }
 
@@ -66,7 +66,7 @@ pub const KEYS: &[Key] = &[
         default: "",
         meaning: "rack or zone of the node; a chunk's replicas lie in different ones, and so do the voters",
     },
-    Key { name: "node.role", form: Form::Choice(ROLES), default: "all", meaning: "what this process is" },
+    Key { name: "node.role", form: Form::Choice(ROLES), default: "all", meaning: "role of this process" },
     Key {
         name: "node.drain_time",
         form: Form::Duration,
@@ -77,13 +77,13 @@ pub const KEYS: &[Key] = &[
         name: "node.data_dir",
         form: Form::Path,
         default: "./meridian-data",
-        meaning: "folder that this node alone writes to",
+        meaning: "data directory, for this node alone",
     },
     Key {
         name: "node.certs",
         form: Form::Path,
         default: "",
-        meaning: "this node's folder from `meridian cert`: TLS for nodes and clients; empty: nodes trust every caller",
+        meaning: "directory from `meridian cert`: TLS for nodes and clients; empty: nodes trust every caller",
     },
     Key {
         name: "node.memory",
@@ -120,7 +120,7 @@ pub const KEYS: &[Key] = &[
         name: "sql.message_memory",
         form: Form::Bytes,
         default: "128MiB",
-        meaning: "memory for long messages of all SQL clients; a message that it cannot hold is refused; the default shrinks to fit node.memory",
+        meaning: "memory for long messages of all SQL clients; a message that it cannot hold is rejected; the default shrinks to fit node.memory",
     },
     Key {
         name: "sql.certificate",
@@ -182,31 +182,31 @@ pub const KEYS: &[Key] = &[
         name: "cluster.voters",
         form: Form::Count,
         default: "3",
-        meaning: "access nodes that vote on the catalog, 1, 3 or 5; further ones learn",
+        meaning: "access nodes that vote on the catalog, 1, 3 or 5; further ones are learners",
     },
     Key {
         name: "cluster.heartbeat",
         form: Form::Duration,
         default: "500ms",
-        meaning: "how often a node tells the leader of the access nodes that it lives",
+        meaning: "interval of a node's heartbeats to the meta leader",
     },
     Key {
         name: "cluster.dead_after",
         form: Form::Duration,
         default: "2s",
-        meaning: "silence after which the leader counts a node as dead; the same on every access node",
+        meaning: "time without a heartbeat after which the leader counts a node as dead; the same on every access node",
     },
     Key {
         name: "cluster.repair_after",
         form: Form::Duration,
         default: "60s",
-        meaning: "time after which the copies of a dead data node are replaced; the same on every access node",
+        meaning: "time after which the replicas of a dead data node are replaced; the same on every access node",
     },
     Key {
         name: "cluster.image_every",
         form: Form::Count,
         default: "10000",
-        meaning: "changes of the catalog after which an access node saves an image of it and shortens its log",
+        meaning: "changes of the catalog after which an access node saves a Raft snapshot and truncates its log",
     },
     Key {
         name: "grpc.listen",
@@ -284,7 +284,7 @@ pub const KEYS: &[Key] = &[
         name: "data.memory_wait",
         form: Form::Duration,
         default: "5s",
-        meaning: "how long a write or a scan waits for memory of a shard before it is refused",
+        meaning: "how long a write or a scan waits for memory of a shard before it is rejected",
     },
     Key {
         name: "data.copy_rate",
@@ -308,19 +308,19 @@ pub const KEYS: &[Key] = &[
         name: "data.hung_after",
         form: Form::Duration,
         default: "5s",
-        meaning: "time without an answer of a shard or the disk after which other copies take over",
+        meaning: "time without an answer of a shard or the disk after which other replicas take over",
     },
     Key {
         name: "data.wal_file",
         form: Form::Bytes,
         default: "64MiB",
-        meaning: "size of a file of a shard's log; up to two stand ready beside the one in use",
+        meaning: "size of a WAL file; up to two are preallocated beside the one in use",
     },
     Key {
         name: "backup.url",
         form: Form::Url,
         default: "",
-        meaning: "where backups go, the same on every node: file:///shared/folder or s3://bucket/prefix; empty: nowhere",
+        meaning: "where backups go, the same on every node: file:///shared/dir or s3://bucket/prefix; empty: nowhere",
     },
     Key {
         name: "backup.timeout",
@@ -380,13 +380,13 @@ pub const KEYS: &[Key] = &[
         name: "tier.url",
         form: Form::Url,
         default: "",
-        meaning: "where old chunks go, the same on every data node: file:///shared/folder or s3://bucket/prefix",
+        meaning: "where old chunks go, the same on every data node: file:///shared/dir or s3://bucket/prefix",
     },
     Key {
         name: "tier.cache_size",
         form: Form::Bytes,
         default: "0",
-        meaning: "space for blocks of tiered chunks in the data folder; 0: a twentieth of its disk",
+        meaning: "space for blocks of tiered chunks in the data directory; 0: a twentieth of its disk",
     },
     Key {
         name: "tier.timeout",
@@ -506,7 +506,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn misspelt_keys_find_their_neighbour() {
+    fn misspelt_keys_get_a_suggestion() {
         assert_eq!(nearest("sql.lisen"), Some("sql.listen"));
         assert_eq!(nearest("cluster.advertize"), Some("cluster.advertise"));
         assert_eq!(nearest("data.data_dir"), Some("node.data_dir"));

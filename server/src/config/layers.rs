@@ -35,7 +35,7 @@ pub enum Value {
     Secret(Secret),
 }
 
-/// A text that only [`Settings::secret`] gives away.
+/// A string that only [`Settings::secret`] reveals.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_of_a_file_is_named_with_its_line_and_neighbour() {
+    fn unknown_key_error_has_line_and_suggestion() {
         assert_eq!(
             file_error("[sql]\nlisen = \"127.0.0.1:1\"\n"),
             "m.toml:2: unknown key `sql.lisen`; did you mean `sql.listen`?"
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_a_wrong_form_say_what_is_wanted() {
+    fn invalid_value_error_names_expected_form() {
         assert_eq!(
             file_error("[data]\nshards = \"many\"\n"),
             "m.toml:2: `data.shards` wants a whole number, not a string"
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_variable_is_refused_and_a_foreign_one_is_not() {
+    fn only_misspelt_meridian_variables_are_rejected() {
         let mut settings = Settings::defaults().unwrap();
         let mut add = |name: &str| settings.add_variables(&[(name.to_owned(), "127.0.0.1:1".to_owned())]);
         assert_eq!(

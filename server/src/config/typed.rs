@@ -18,7 +18,7 @@ pub struct Config {
     pub name: String,
     pub zone: String,
     pub data_dir: PathBuf,
-    /// Folder with the certificates for mutual TLS.
+    /// Directory with the certificates for mutual TLS.
     pub certs: Option<PathBuf>,
     pub sql_listen: String,
     /// Address for SQL that other nodes are told; `None` for the address to which `sql_listen` was bound.
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_is_checked() {
+    fn rules_across_keys_are_checked() {
         check(&[], "");
         check(&[("node.role", "data"), ("cluster.join", "a:1")], "");
         check(&[("cluster.voters", "2")], "--set cluster.voters: `cluster.voters` must be 1, 3 or 5");

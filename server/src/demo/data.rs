@@ -12,7 +12,7 @@ pub struct Dataset {
     pub statements: &'static [&'static str],
 }
 
-/// The data sets. Reference tables come first, since the others refer to them.
+/// The data sets. Plain tables come first, since the others refer to them.
 pub const DATASETS: &[Dataset] = &[
     Dataset {
         table: "airlines",
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_carried_files_are_what_the_list_says() {
+    fn embedded_files_match_their_datasets() {
         for dataset in DATASETS {
             let mut text = String::new();
             dataset.reader().unwrap().read_to_string(&mut text).unwrap();

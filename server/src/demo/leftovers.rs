@@ -1,5 +1,5 @@
-//! Removes the folders of demos that were killed. Their nodes ended with them, but their files remain. A running demo
-//! keeps a lock in its folder, so that the next demo recognizes abandoned folders.
+//! Removes the directories of demos that were killed. Their nodes ended with them, but their files remain. A running
+//! demo keeps a lock in its directory, so that the next demo recognizes abandoned directories.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -8,44 +8,44 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::geteuid;
 
-/// Prefix of a demo folder's name.
+/// Prefix of a demo directory's name.
 pub const FOLDER_PREFIX: &str = "meridian-demo-";
 const LOCK_FILE: &str = "demo.lock";
-/// The lock file of a running node in its own folder.
+/// The lock file of a running node in its own directory.
 const NODE_LOCK_FILE: &str = "lock";
 
-/// Marks the folder as used. The mark ends when it is dropped or the process ends, in whatever way.
+/// Locks the directory. The lock ends when it is dropped or the process ends, in whatever way.
 pub fn hold(folder: &Path) -> io::Result<File> {
     let lock = File::create(folder.join(LOCK_FILE))?;
     lock.try_lock().map_err(io::Error::from)?;
     Ok(lock)
 }
 
-/// Removes the folders of this user's ended demos in `temporary`, and returns their paths. A folder that cannot be
-/// removed is left to the next demo.
+/// Removes the directories of this user's ended demos in `temporary`, and returns their paths. A directory that cannot
+/// be removed is left to the next demo.
 pub fn remove(temporary: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(temporary) else { return Vec::new() };
     let folders = entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX));
     let mut removed = Vec::new();
     for path in folders.map(|entry| entry.path()) {
-        // The lock is kept until the folder is removed. So two demos that start together do not remove the same folder.
+        // The lock is kept until the directory is removed. So two demos that start together do not remove the same one.
         if is_ours(&path) && take_lock(&path.join(LOCK_FILE)).is_some() && !has_live_node(&path) {
             match fs::remove_dir_all(&path) {
                 Ok(()) => removed.push(path),
-                Err(error) => tracing::debug!(path = %path.display(), %error, "a demo's folder stays"),
+                Err(error) => tracing::debug!(path = %path.display(), %error, "could not remove demo directory"),
             }
         }
     }
     removed
 }
 
-/// Whether the path is a real folder, not a link, and belongs to this user.
+/// Whether the path is a real directory, not a link, and belongs to this user.
 fn is_ours(path: &Path) -> bool {
     let user = geteuid().as_raw();
     fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == user)
 }
 
-/// Takes the lock, if the file exists and is not locked. A folder without the file is just being created.
+/// Takes the lock, if the file exists and is not locked. A directory without the file is just being created.
 fn take_lock(path: &Path) -> Option<File> {
     let lock = OpenOptions::new().read(true).write(true).open(path).ok()?;
     lock.try_lock().is_ok().then_some(lock)
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_folders_of_dead_demos_without_live_nodes_are_removed() {
+    fn only_abandoned_demo_directories_are_removed() {
         let temporary = tempfile::tempdir().unwrap();
         let make = |name: &str| {
             let path = temporary.path().join(name);

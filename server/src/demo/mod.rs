@@ -51,7 +51,7 @@ async fn run_until_stopped(exit: bool) -> Result<(), Failure> {
     for path in leftovers::remove(&temporary) {
         println!("Removed {}, left behind by a demo that was killed.", path.display());
     }
-    let unusable = |error| Failure::path("create a folder in", &temporary, &error);
+    let unusable = |error| Failure::path("create a directory in", &temporary, &error);
     let folder = tempfile::Builder::new().prefix(leftovers::FOLDER_PREFIX).tempdir_in(&temporary).map_err(unusable)?;
     let _lives = leftovers::hold(folder.path()).map_err(unusable)?;
     let mut cluster = Cluster::new(folder.path().to_owned());
@@ -64,7 +64,7 @@ async fn run_until_stopped(exit: bool) -> Result<(), Failure> {
     }
     let result = result.map_err(|failure| cluster.explain(failure));
     cluster.stop().await;
-    folder.close().map_err(|error| Failure::failed(format!("could not remove the temporary folder: {error}")))?;
+    folder.close().map_err(|error| Failure::failed(format!("could not remove the temporary directory: {error}")))?;
     result.map(|_| ())
 }
 
@@ -75,7 +75,7 @@ async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
         println!("{notice}");
     }
     println!(
-        "Starting 3 access nodes and 3 data nodes in {}, with two copies of each chunk",
+        "Starting 3 access nodes and 3 data nodes in {}, with two replicas of each chunk",
         cluster.folder().display()
     );
     cluster.start().await?;
@@ -105,7 +105,7 @@ async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
 /// Starts the killed node again and waits until it has caught up.
 async fn repair(client: &tokio_postgres::Client, cluster: &mut Cluster) -> Result<(), Failure> {
     let endangered = async || count(client, "meridian_information.placement WHERE live_copies < 2").await;
-    println!("\n{} chunks have only one copy left. Starting the killed node again ...", endangered().await?);
+    println!("\n{} chunks have only one replica left. Starting the killed node again ...", endangered().await?);
     let started = Instant::now();
     cluster.restart_data_node().await?;
     while endangered().await? > 0 {
@@ -114,7 +114,7 @@ async fn repair(client: &tokio_postgres::Client, cluster: &mut Cluster) -> Resul
         }
         tokio::time::sleep(POLL_PAUSE).await;
     }
-    println!("Every chunk has two copies again after {:.1} s.", started.elapsed().as_secs_f64());
+    println!("Every chunk has two replicas again after {:.1} s.", started.elapsed().as_secs_f64());
     Ok(())
 }
 

@@ -89,7 +89,7 @@ impl Cluster {
         Ok(node.name)
     }
 
-    /// Starts the killed data node again, with its folder.
+    /// Starts the killed data node again, with its directory.
     pub async fn restart_data_node(&mut self) -> Result<(), Failure> {
         let access: Vec<String> = self.nodes[..ACCESS_NODES].iter().map(|node| node.cluster.clone()).collect();
         self.start_node("data", format!("dn{DATA_NODES}"), &access).await?;

@@ -89,7 +89,7 @@ fn as_table(messages: &[SimpleQueryMessage]) -> (Table, usize) {
     (table, count)
 }
 
-/// The rows as texts. NULL is an empty text, as in psql.
+/// The rows as strings. NULL is an empty string, as in psql.
 fn texts(messages: &[SimpleQueryMessage]) -> Vec<Vec<String>> {
     let rows = messages.iter().filter_map(|message| match message {
         SimpleQueryMessage::Row(row) => Some(row),

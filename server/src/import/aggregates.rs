@@ -69,7 +69,7 @@ pub async fn fill(
     Ok(lacks)
 }
 
-/// Refuses a run for this aggregate alone before it has changed anything.
+/// Rejects a run for this aggregate alone before it has changed anything.
 pub async fn check_takes_rows(target: &Client, aggregate: &Aggregate) -> Result<(), Failure> {
     let name = &aggregate.name;
     if aggregate.has_summaries {

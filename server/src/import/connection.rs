@@ -127,7 +127,7 @@ pub fn reason(error: &tokio_postgres::Error) -> String {
     format!("{} ({}{place})", error.message(), error.code().code())
 }
 
-/// The cells of a query's first row. NULL is an empty text.
+/// The cells of a query's first row. NULL is an empty string.
 pub async fn first_row(client: &Client, query: &str) -> Result<Vec<String>, tokio_postgres::Error> {
     for message in client.simple_query(query).await? {
         if let SimpleQueryMessage::Row(row) = message {

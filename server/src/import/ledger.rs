@@ -80,7 +80,7 @@ impl Ledger {
         self.0.get(&entry.key()).map(String::as_str)
     }
 
-    /// The pieces of a table, with their fingerprints.
+    /// The import ranges of a table, with their fingerprints.
     pub fn pieces(&self, table: &Table) -> impl Iterator<Item = (&str, &str)> {
         let start = format!("{} WHERE ", table.name);
         let pieces = self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix("piece ")?, value.as_str())));

@@ -51,7 +51,7 @@ pub struct ImportArgs {
     to: String,
     #[command(flatten)]
     choice: Choice,
-    /// Pieces that are copied at a time, each with a connection to both ends
+    /// Ranges of rows that are copied at a time, each with a connection to both ends
     #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     jobs: u16,
     /// Stop after the rows, so that a later run can catch up with a source that is still written to
@@ -127,7 +127,7 @@ async fn finish(
     let lacks = aggregates::fill(source, lanes, ledger, &plan.aggregates).await?;
     refused.extend(schema::apply(target, ledger, &plan.jobs).await?);
     for Refused { step, reason } in &refused {
-        print_line(&format!("\n-- refused: {reason}\n{};", step.statement))?;
+        print_line(&format!("\n-- rejected: {reason}\n{};", step.statement))?;
     }
     lacks.iter().try_for_each(|lack| print_line(&format!("incomplete: {lack}")))?;
     if !plan.paused_jobs.is_empty() {
@@ -141,7 +141,7 @@ async fn finish(
     match (refused.len(), lacks.len()) {
         (0, 0) => print_line("The import is finished."),
         (statements, aggregates) => Err(Failure::failed(format!(
-            "the import is finished except for the refused statements: {statements}, \
+            "the import is finished except for the rejected statements: {statements}, \
              and the incomplete aggregates: {aggregates}"
         ))),
     }

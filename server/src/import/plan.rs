@@ -62,7 +62,7 @@ pub struct Plan {
 
 pub struct Step {
     pub statement: String,
-    /// Whether the import ends if the target refuses the statement.
+    /// Whether the import ends if the target rejects the statement.
     pub is_required: bool,
 }
 
@@ -75,7 +75,7 @@ pub struct Table {
     /// The table in a FROM clause of the source: with its chunks or partitions, without tables that inherit from it.
     pub scanned: String,
     pub columns: Vec<Column>,
-    /// Conditions that split the table into pieces. Every row meets exactly one.
+    /// Conditions that split the table into import ranges. Every row meets exactly one.
     pub conditions: Vec<String>,
 }
 
@@ -303,7 +303,7 @@ fn without_schema(statement: &str, schema: &str, call: &str) -> String {
 
 fn conditions(column: &str, borders: &[String]) -> Vec<String> {
     let (Some(first), Some(last)) = (borders.first(), borders.last()) else { return vec!["true".to_owned()] };
-    // A hypertable refuses rows without a time. They belong to a piece all the same, or they would be lost unnoticed.
+    // A hypertable rejects rows without a time. They belong to a range all the same, or they would be lost unnoticed.
     let mut conditions = vec![format!("{column} < {first} OR {column} IS NULL")];
     conditions.extend(borders.windows(2).map(|pair| format!("{column} >= {} AND {column} < {}", pair[0], pair[1])));
     conditions.push(format!("{column} >= {last}"));

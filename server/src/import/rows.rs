@@ -1,5 +1,5 @@
-//! Copies rows in pieces, several at a time, and checks them. A piece is one transaction of the target. A later run
-//! keeps the pieces that have not changed in the source, and replaces the others.
+//! Copies rows in import ranges, several at a time, and checks them. A range is one transaction of the target. A later
+//! run keeps the ranges that have not changed in the source, and replaces the others.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -25,7 +25,7 @@ const FINGERPRINT: &str = "count(*) || ' ' || coalesce(sum(hashtextextended(ROW(
 /// Size of one CopyData message to the target. The source sends one message a row.
 const MESSAGE_BYTES: usize = 64 << 10;
 
-/// A pair of connections that works on one piece at a time. All sources read the same snapshot.
+/// A pair of connections that works on one import range at a time. All sources read the same snapshot.
 pub struct Lane {
     pub source: Client,
     pub target: Client,
@@ -33,7 +33,7 @@ pub struct Lane {
 
 struct Piece<'a> {
     table: &'a Table,
-    /// The piece in the source, and in the target, as a table with a WHERE clause.
+    /// The range in the source, and in the target, as a table with a WHERE clause.
     source_rows: String,
     target_rows: String,
     row_count: u64,
@@ -57,7 +57,7 @@ async fn copy_and_check(lanes: &[Lane], ledger: &Ledger, tables: &[Table]) -> Re
         tables.iter().flat_map(|table| table.conditions.iter().map(move |condition| (table, condition))).collect();
     let surveyed = async |lane: &Lane, index: usize| survey(lane, parts[index].0, parts[index].1).await;
     let reading = async |bar: &ProgressBar| in_parallel(lanes, parts.len(), bar, surveyed).await;
-    let pieces = shown("reading", parts.len() as u64, "pieces", reading).await?;
+    let pieces = shown("reading", parts.len() as u64, "ranges", reading).await?;
     remove_outdated(&lanes[0].target, ledger, tables, &pieces).await?;
 
     let due: Vec<&Piece> =
@@ -72,9 +72,9 @@ async fn copy_and_check(lanes: &[Lane], ledger: &Ledger, tables: &[Table]) -> Re
 
     let checked = async |lane: &Lane, index: usize| check(lane, &pieces[index]).await;
     let checking = async |bar: &ProgressBar| in_parallel(lanes, pieces.len(), bar, checked).await;
-    let differences = shown("checking", pieces.len() as u64, "pieces", checking).await?;
+    let differences = shown("checking", pieces.len() as u64, "ranges", checking).await?;
     if let Some(difference) = differences.iter().flatten().next() {
-        return Err(Failure::failed(format!("the check failed: {difference}; another run copies such pieces again")));
+        return Err(Failure::failed(format!("the check failed: {difference}; another run copies such ranges again")));
     }
     Ok(format!("{}\nCounts and sums agree.", summary(tables, &pieces, &due)))
 }
@@ -118,7 +118,7 @@ async fn survey<'a>(lane: &Lane, table: &'a Table, condition: &str) -> Result<Pi
     })
 }
 
-/// All outdated pieces go before any is copied, since old and new pieces may overlap.
+/// All outdated ranges are deleted before any is copied, since old and new ranges may overlap.
 async fn remove_outdated(
     target: &Client,
     ledger: &Ledger,
@@ -139,11 +139,11 @@ async fn copy(lane: &Lane, piece: &Piece<'_>, progress: &ProgressBar) -> Result<
     lane.target.batch_execute("BEGIN").await?;
     let query = format!("SELECT {columns} FROM {}", piece.source_rows);
     pipe(lane, &query, &format!("{} ({columns})", piece.table.name), progress).await?;
-    // The ledger's key refuses a second copy, should a killed run's commit have arrived late.
+    // The ledger's key rejects a second copy, should a killed run's commit have arrived late.
     lane.target.batch_execute(&format!("{}; COMMIT", piece.entry().insert(&piece.fingerprint))).await
 }
 
-/// Returns the first difference between source and target, and marks a piece that has one as outdated.
+/// Returns the first difference between source and target, and marks a range that has one as outdated.
 async fn check(lane: &Lane, piece: &Piece<'_>) -> Result<Option<String>, Failure> {
     let (measures, rows) = (measures(&piece.table.columns), &piece.target_rows);
     let expressions: Vec<_> = measures.iter().map(|measure| measure.expression.as_str()).collect();
@@ -180,7 +180,7 @@ async fn in_parallel<T>(
 }
 
 fn summary(tables: &[Table], pieces: &[Piece], copied: &[&Piece]) -> table::Table {
-    let mut summary = table::Table::new(&["table", "pieces", "rows", "copied now"]);
+    let mut summary = table::Table::new(&["table", "ranges", "rows", "copied now"]);
     for Table { name, title, conditions, .. } in tables {
         let own_rows = |piece: &Piece| if piece.table.name == *name { piece.row_count } else { 0 };
         let rows: u64 = pieces.iter().map(own_rows).sum();

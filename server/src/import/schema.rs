@@ -13,13 +13,13 @@ use crate::failure::Failure;
 /// Classes of SQLSTATEs that depend on the moment, not on the statement. They end the run, which can be resumed.
 const PASSING: [&str; 6] = ["08", "40", "53", LOCK_NOT_AVAILABLE, "57", "58"];
 
-/// A statement that the target does not take.
+/// A statement that the target has rejected.
 pub struct Refused<'a> {
     pub step: &'a Step,
     pub reason: String,
 }
 
-/// Refused steps are repeated as long as others succeed, since an object may need a later one.
+/// Rejected steps are retried as long as others succeed, since an object may need a later one.
 pub async fn apply<'a>(
     target: &Client,
     ledger: &Ledger,

@@ -1,7 +1,7 @@
-//! The sessions in the source: what they refuse to read, and how they keep out of the application's way.
+//! The sessions in the source. They reject unsupported sources, and avoid blocking the application.
 //!
-//! All readers share one snapshot, but hold locks only while they read a piece. So a job of the source can compress or
-//! drop a chunk between two pieces. Such a chunk looks empty under the snapshot, which [`Layout`] notices.
+//! All readers share one snapshot, but hold locks only while they read a range. So a job of the source can compress or
+//! drop a chunk between two ranges. Such a chunk looks empty under the snapshot, which [`Layout`] notices.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -156,5 +156,5 @@ fn check_extension(version: &str, switch: &str, trusted: Option<&str>) -> Result
 }
 
 pub fn refusal(reason: &str) -> Failure {
-    Failure::failed(format!("the source is refused: {reason}"))
+    Failure::failed(format!("the source is rejected: {reason}"))
 }

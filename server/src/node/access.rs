@@ -24,7 +24,7 @@ use crate::failure::Failure;
 
 /// Timeout for one attempt to get a producer number. Attempts are repeated until a leader answers.
 const PRODUCER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Copies of each chunk of an embedded database.
+/// Replicas of each chunk of an embedded database.
 const REPLICATION_FACTOR: u16 = 1;
 
 pub struct Access {
@@ -184,7 +184,7 @@ fn awaited(node: &Node) -> Result<Option<String>, Failure> {
     } else if !config.join.is_empty() {
         format!("the cluster at {} to take this node{}", config.join.join(", "), node.init_advice())
     } else if node.folder.has_data_node()? {
-        "`meridian cluster recover`, since the folder has a data node but no catalog".to_owned()
+        "`meridian cluster recover`, since the directory has a data node but no catalog".to_owned()
     } else if config.role == Role::All {
         return Ok(None);
     } else {

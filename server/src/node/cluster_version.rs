@@ -1,4 +1,4 @@
-//! The cluster version in a data folder (R43). A binary that cannot run in that version leaves the folder unchanged.
+//! The cluster version in a data directory (R43). A binary that cannot run in that version changes no file there.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -14,7 +14,7 @@ const FILE: &str = "cluster-version";
 /// Pause before the file is written again, as on a full disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// Refuses a folder that this binary must not open. Returns its version.
+/// Rejects a directory that this binary must not open. Returns its version.
 pub fn check(folder: &Path) -> Result<ClusterVersion, Failure> {
     let path = folder.join(FILE);
     let version = match std::fs::read_to_string(&path) {
@@ -22,7 +22,7 @@ pub fn check(folder: &Path) -> Result<ClusterVersion, Failure> {
         Err(error) if error.kind() == ErrorKind::NotFound => ClusterVersion::NONE,
         Err(error) => return Err(Failure::path("read", &path, &error)),
     };
-    let refused = |refusal| Failure::failed(format!("could not open data folder {}: {refusal}", folder.display()));
+    let refused = |refusal| Failure::failed(format!("could not open data directory {}: {refusal}", folder.display()));
     Release::own().check(version).map_err(refused)?;
     Ok(version)
 }
@@ -37,7 +37,7 @@ pub async fn follow(folder: PathBuf, mut stored: ClusterVersion, catalog: Catalo
         match tokio::task::spawn_blocking(move || store(&folder, version)).await {
             Ok(Ok(())) => stored = version,
             Ok(Err(error)) => {
-                tracing::warn!(%error, "the data folder does not note the cluster version yet");
+                tracing::warn!(%error, "could not store the cluster version; retrying");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             Err(_) => return,

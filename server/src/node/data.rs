@@ -49,7 +49,7 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
     DataNode::start(options).await.map_err(Failure::failed)
 }
 
-/// Joins the cluster, and repeats this until the cluster answers. The node's id is the one in its folder, or a new one.
+/// Joins the cluster, and retries until it answers. The node's id is the one in its directory, or a new one.
 async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Failure> {
     let identity = Folder::lock(&node.folder.data()).and_then(|folder| folder.read()).map_err(Failure::failed)?;
     let shards = match node.config.shards {
@@ -79,7 +79,7 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Fai
                 if let Some(known) = &identity
                     && let Some(objection) = objection_to(known, cluster).await
                 {
-                    return Err(Failure::failed(format!("the cluster does not take this data node: {objection}")));
+                    return Err(Failure::failed(format!("the cluster rejected this data node: {objection}")));
                 }
                 tracing::debug!(cluster = %cluster_id, node = response.node, "joined");
                 return Ok((cluster_id, NodeId(response.node)));
@@ -89,14 +89,14 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Fai
                 node.waits_for(&format!("the cluster at {}: {reason}{advice}", cluster.meta.addresses().join(", ")));
             }
             Err(refusal) => {
-                return Err(Failure::failed(format!("the cluster does not take this data node: {refusal}")));
+                return Err(Failure::failed(format!("the cluster rejected this data node: {refusal}")));
             }
         }
     }
 }
 
-/// The leader's objection to the folder's next start. The catalog would refuse that start anyway, but only after the
-/// shards were opened and the folder has changed.
+/// The leader's objection to the directory's next start. The catalog would reject that start anyway, but only after the
+/// shards were opened and the directory has changed.
 async fn objection_to(known: &Identity, cluster: &Cluster) -> Option<String> {
     let start = Start::unmarked(known.node, Incarnation(known.incarnation.0 + 1));
     let request =

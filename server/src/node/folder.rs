@@ -1,8 +1,8 @@
-//! The data folder: created, tried, locked. One process at a time works in it.
+//! The data directory: created, checked and locked. One process at a time uses it.
 //!
 //! ```text
 //! <data_dir>/lock     held by the running process, names it
-//! <data_dir>/meta/    an access node's log, vote and catalog images
+//! <data_dir>/meta/    an access node's log, vote and Raft snapshots
 //! <data_dir>/meta.N/  the same of the group that recovery N has replaced, in a process with both roles
 //! <data_dir>/data/    a data node's identity and shards
 //! <data_dir>/join     the access nodes of a data node that `add_data_node` has added
@@ -27,16 +27,16 @@ const SPACE_BYTES_MIN: u64 = 4 << 20;
 /// Temporary files may take 1 / this part of the space that is free at the start. The rest is left to the data.
 const TEMPORARY_PART: u64 = 2;
 
-/// The data folder, locked until the process ends.
+/// The data directory, locked until the process ends.
 pub struct DataFolder {
     path: PathBuf,
     _lock: File,
 }
 
 impl DataFolder {
-    /// Creates the folder if it is missing, and locks it.
+    /// Creates the directory if it is missing, and locks it.
     pub fn open(path: &Path) -> Result<Self, Failure> {
-        std::fs::create_dir_all(path).map_err(|error| Failure::path("create data folder", path, &error))?;
+        std::fs::create_dir_all(path).map_err(|error| Failure::path("create data directory", path, &error))?;
         let lock_path = path.join("lock");
         let mut lock = OpenOptions::new()
             .read(true)
@@ -44,20 +44,20 @@ impl DataFolder {
             .create(true)
             .truncate(false)
             .open(&lock_path)
-            .map_err(|error| Failure::path("write to data folder", path, &error))?;
+            .map_err(|error| Failure::path("write to data directory", path, &error))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(in_use(path, &mut lock)),
-            Err(TryLockError::Error(error)) => return Err(Failure::path("lock data folder", path, &error)),
+            Err(TryLockError::Error(error)) => return Err(Failure::path("lock data directory", path, &error)),
         }
-        // A full disk is refused here, before the start has written anything.
+        // A full disk is rejected here, before the start has written anything.
         check_space(path)?;
-        write_owner(&mut lock).map_err(|error| Failure::path("write to data folder", path, &error))?;
+        write_owner(&mut lock).map_err(|error| Failure::path("write to data directory", path, &error))?;
         Ok(Self { path: path.to_owned(), _lock: lock })
     }
 
-    /// Refuses a folder of another role or cluster before it writes anything. Otherwise the first half would already
-    /// have counted this start when the second half is refused.
+    /// Rejects a directory of another role or cluster before it writes anything. Otherwise the first half would already
+    /// have counted this start when the second half is rejected.
     pub fn check(&self, role: Role) -> Result<(), Failure> {
         let meta = IdentityFile::new(&self.path.join("meta")).read().map_err(Failure::failed)?;
         let data = data_identity::read(&self.data()).map_err(Failure::failed)?;
@@ -65,7 +65,7 @@ impl DataFolder {
         let other = match (&meta, &data) {
             (Some(meta), Some(data)) if meta.cluster != data.cluster => {
                 return Err(Failure::failed(format!(
-                    "data folder {path} holds an access node of cluster {} and a data node of cluster {}",
+                    "data directory {path} holds an access node of cluster {} and a data node of cluster {}",
                     meta.cluster, data.cluster
                 )));
             }
@@ -74,16 +74,18 @@ impl DataFolder {
             _ => return Ok(()),
         };
         let role = role.name();
-        Err(Failure::failed(format!("data folder {path} belongs to {other}, this process was started as role {role}")))
+        Err(Failure::failed(format!(
+            "data directory {path} belongs to {other}, this process was started as role {role}"
+        )))
     }
 
-    /// Whether the folder has a member of a cluster.
+    /// Whether the directory has a member of a cluster.
     pub fn has_member(&self) -> Result<bool, Failure> {
         let identity = IdentityFile::new(&self.path.join("meta")).read().map_err(Failure::failed)?;
         Ok(identity.is_some_and(|identity| identity.stage == Stage::Settled))
     }
 
-    /// Whether the folder has an access node, even one that has no log yet.
+    /// Whether the directory has an access node, even one that has no log yet.
     pub fn has_access_node(&self) -> Result<bool, Failure> {
         Ok(IdentityFile::new(&self.path.join("meta")).read().map_err(Failure::failed)?.is_some())
     }
@@ -103,11 +105,11 @@ impl DataFolder {
         synced.map_err(|error| Failure::path("sync", &self.path, &error))
     }
 
-    /// The folder for temporary files of statements, and the bytes that they may take. Files of an earlier process are
-    /// removed. The folder itself is kept: it may be a mount or a link to another disk.
+    /// The directory for temporary files of statements, and the bytes that they may take. Files of an earlier process
+    /// are removed. The directory itself is kept: it may be a mount or a link to another disk.
     pub fn temporary_files(&self) -> Result<(PathBuf, u64), Failure> {
         let path = self.path.join("sql");
-        let failed = |error: std::io::Error| Failure::path("empty folder", &path, &error);
+        let failed = |error: std::io::Error| Failure::path("empty directory", &path, &error);
         std::fs::create_dir_all(&path).map_err(failed)?;
         for entry in std::fs::read_dir(&path).map_err(failed)? {
             let entry = entry.map_err(failed)?;
@@ -120,7 +122,7 @@ impl DataFolder {
         Ok((path, space.free_bytes / TEMPORARY_PART))
     }
 
-    /// The folder itself. The meta member creates its own folder in it.
+    /// The directory itself. The meta member creates its own directory in it.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -130,7 +132,7 @@ impl DataFolder {
     }
 }
 
-/// Refuses a disk that is too full for a start, which must count itself, save votes and open logs.
+/// Rejects a disk that is too full for a start, which must count itself, save votes and open logs.
 fn check_space(path: &Path) -> Result<(), Failure> {
     // If the file system does not tell its free space, the start is attempted.
     let Ok(space) = DiskSpace::of(path) else { return Ok(()) };
@@ -139,8 +141,8 @@ fn check_space(path: &Path) -> Result<(), Failure> {
     }
     let (path, free, needed) = (path.display(), space.free_bytes >> 10, SPACE_BYTES_MIN >> 10);
     Err(Failure::failed(format!(
-        "could not start in data folder {path}: the disk is full; free some space and start again ({free} KiB are free, \
-         {needed} KiB are needed)"
+        "could not start in data directory {path}: the disk is full; free some space and start again ({free} KiB are \
+         free, {needed} KiB are needed)"
     )))
 }
 
@@ -156,7 +158,7 @@ fn in_use(path: &Path, lock: &mut File) -> Failure {
     let _ = lock.read_to_string(&mut owner);
     let owner = owner.trim();
     let by = if owner.is_empty() { String::new() } else { format!(" by process {owner}") };
-    Failure::failed(format!("data folder {} is in use{by}", path.display()))
+    Failure::failed(format!("data directory {} is in use{by}", path.display()))
 }
 
 #[cfg(test)]
@@ -167,18 +169,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_in_use_is_refused_and_names_its_owner() {
+    fn locked_directory_error_names_its_owner() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a/b");
         let held = DataFolder::open(&path).unwrap();
         let refused = DataFolder::open(&path).err().unwrap().to_string();
-        assert_eq!(refused, format!("data folder {} is in use by process {}", path.display(), std::process::id()));
+        assert_eq!(refused, format!("data directory {} is in use by process {}", path.display(), std::process::id()));
         drop(held);
         assert!(DataFolder::open(&path).is_ok());
     }
 
     #[test]
-    fn a_folder_of_another_role_or_of_two_clusters_is_refused() {
+    fn directory_of_other_role_or_cluster_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let held = DataFolder::open(folder.path()).unwrap();
         for role in [Role::All, Role::Access, Role::Data] {

@@ -40,7 +40,7 @@ type Answer = Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallibl
 type Handler = Arc<dyn Fn(http::Request<Body>) -> Answer + Send + Sync>;
 
 /// The services of a node, selected by the request's path. The port is open before they are added. Until then their
-/// requests are refused.
+/// requests are rejected.
 #[derive(Clone)]
 pub struct Services {
     handlers: Arc<RwLock<Vec<(&'static str, Handler)>>>,
@@ -115,7 +115,7 @@ impl Service<http::Request<Body>> for Guarded {
         match caller.and_then(|caller| caller.check_call(&self.cluster, request.uri().path())) {
             Ok(()) => self.services.call(request),
             Err(refusal) => {
-                tracing::warn!(target: "audit", error = %refusal, "refused a call");
+                tracing::warn!(target: "audit", error = %refusal, "rejected a call");
                 refuse(refusal)
             }
         }

@@ -37,7 +37,7 @@ pub fn certified(incoming: TcpIncoming, credentials: Arc<Credentials>) -> impl S
             && warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE)
         {
             warned = Some(Instant::now());
-            tracing::warn!(target: "audit", %error, "refused a caller on the cluster port");
+            tracing::warn!(target: "audit", %error, "rejected a caller on the cluster port");
         }
         future::ready(shaken.is_ok())
     })

@@ -13,11 +13,11 @@ use tonic::{Request, Response, Status};
 use super::Node;
 use crate::failure::Failure;
 
-/// Completes the node's configuration, from an invitation or from the one that its folder remembers.
+/// Completes the node's configuration, from an invitation or from the one that its directory remembers.
 pub async fn learn_cluster(node: &mut Node) -> Result<(), Failure> {
     let path = node.folder.path().join("join");
     if identity::read(&node.folder.data()).map_err(Failure::failed)?.is_some() {
-        let unknown = |_| Failure::usage("`cluster.join` must name an access node of this data folder's cluster");
+        let unknown = |_| Failure::usage("`cluster.join` must name an access node of this data directory's cluster");
         node.config.join = std::fs::read_to_string(&path).map_err(unknown)?.lines().map(str::to_owned).collect();
         return Ok(());
     }

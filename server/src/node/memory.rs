@@ -18,7 +18,7 @@ use crate::failure::Failure;
 const MARGIN_PART: usize = 8;
 /// Smallest statement that is ended. Smaller ones free next to nothing, and an operator needs them to look into it.
 const STATEMENT_BYTES_MIN: usize = 2 << 20;
-/// The next look comes before statements can use up the free memory at this speed.
+/// The next check comes before statements can use up the free memory at this speed.
 const GROWTH_BYTES_PER_MS: usize = 4 << 20;
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -54,7 +54,7 @@ pub fn budgets(config: &Config, folder: &DataFolder) -> Budgets {
     budgets
 }
 
-/// A folder that was used before keeps its number of shards. One that cannot be read fails the start later.
+/// A directory that was used before keeps its number of shards. One that cannot be read fails the start later.
 fn shard_count(config: &Config, folder: &DataFolder) -> usize {
     let used = Some(folder.data()).filter(|data| data.exists());
     let identity = used.and_then(|data| Folder::lock(&data).and_then(|folder| folder.read()).ok().flatten());

@@ -1,5 +1,5 @@
-//! A node: runs a process by its configuration. It binds the ports, locks the folder, starts the roles, and shuts them
-//! down in order.
+//! A node: runs a process by its configuration. It binds the ports, locks the directory, starts the roles, and shuts
+//! them down in order.
 
 mod handshakes;
 mod grpc;
@@ -44,7 +44,7 @@ use ports::{Ports, local_address};
 /// Unused stack takes no memory.
 const STACK_BYTES: usize = 128 << 20;
 /// Time after which an idle thread for blocking calls ends. Such threads take turns at running statements, and each
-/// then keeps some MiB of stack. With tokio's ten seconds, the dozens that read a backup's folder would never end.
+/// then keeps some MiB of stack. With tokio's ten seconds, the dozens that read a backup's directory would never end.
 const IDLE_THREAD_TIME: Duration = Duration::from_millis(250);
 /// Time that the runtime's tasks have to end.
 const RUNTIME_END_TIMEOUT: Duration = Duration::from_secs(1);
@@ -93,7 +93,7 @@ pub fn run(config: Config, json: bool) -> Result<(), Failure> {
     if config.role.has_data() && config.event_loop == meridian_datanode::LoopChoice::IoUring {
         meridian_datanode::probe_io_uring().map_err(Failure::failed)?;
     }
-    // The ports are bound before the folder is opened: a start that fails here leaves the folder unchanged.
+    // The ports are bound before the directory is opened: a start that fails here leaves the directory unchanged.
     let ports = Ports::bind(&config)?;
     let folder = DataFolder::open(&config.data_dir)?;
     folder.check(config.role)?;
@@ -250,7 +250,7 @@ impl Node {
             access.open_sql(&self.config, &self.services, cluster, waiting_room, calls, resources).await?;
             access.set_figures(&self.sources);
         }
-        // A node that the cluster has refused must not take that cluster's version.
+        // A node that the cluster has rejected must not take that cluster's version.
         let folder = self.folder.path();
         tokio::spawn(cluster_version::follow(folder.to_owned(), cluster_version::check(folder)?, catalog));
         self.health.set(Phase::Serving);

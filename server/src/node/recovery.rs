@@ -23,7 +23,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two rounds of questions.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Reads the folder's fence. Behind a new one, a process with both roles loses its access node.
+/// Reads the directory's fence. Behind a new one, a process with both roles loses its access node.
 pub fn open(folder: &DataFolder, role: Role) -> Result<RecoveryService, Failure> {
     let leave_group = |generation| folder.set_member_aside(generation).map_err(|failure| failure.to_string());
     RecoveryService::open(&folder.data(), role.has_access(), leave_group).map_err(Failure::failed)
@@ -49,7 +49,7 @@ pub async fn pass_fence(node: &mut Node) -> Result<(), Failure> {
         return wait_behind_fence(node).await;
     }
     let Some(group) = &fence.group else { return Ok(()) };
-    // An access node of the folder is of the new group, and knows the others.
+    // An access node of the directory is of the new group, and knows the others.
     if node.folder.has_access_node()? {
         return Ok(());
     }

@@ -38,6 +38,6 @@ pub fn take_short_turns() {
     // SAFETY: the kernel reads `size` bytes of what is above.
     let set = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
     if set != 0 {
-        tracing::debug!(error = %std::io::Error::last_os_error(), "this thread has turns of the usual length");
+        tracing::debug!(error = %std::io::Error::last_os_error(), "could not set short time slices");
     }
 }

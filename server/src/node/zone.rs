@@ -22,7 +22,7 @@ pub async fn announce(cluster: Cluster, node: NodeId, zone: String) {
         let command = Command::Placement(PlacementCommand::AlterNode { node, change: NodeChange::Zone(zone.clone()) });
         let deadline = Instant::now() + ATTEMPT_TIME;
         if let Err(error) = cluster.meta.propose(command, deadline).await {
-            tracing::debug!(%error, "the catalog does not have this node's zone yet");
+            tracing::debug!(%error, "could not store this node's zone in the catalog");
         }
         sleep_until(deadline).await;
     }

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_aligned_and_numbers_stand_to_the_right() {
+    fn columns_align_with_numbers_on_the_right() {
         let mut table = Table::new(&["name", "rows"]);
         table.push(vec!["a".into(), "5".into()]);
         table.push(vec!["longer".into(), "12.5".into()]);

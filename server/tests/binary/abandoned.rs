@@ -15,7 +15,7 @@ const ROUTINE: &str = "DO $$ BEGIN
 END $$";
 const WAITING: &str = "SELECT count(*) FROM pg_stat_activity WHERE cardinality(pg_blocking_pids(pid)) > 0";
 
-/// What a session runs before the pause, and what it runs afterwards.
+/// The statements that a session runs before the pause, and after it.
 const CASES: &[(&[&str], &str)] = &[
     (&[TEMPORARY], "SELECT * FROM work"),
     (&[TEMPORARY], "DELETE FROM work"),
@@ -27,7 +27,7 @@ const CASES: &[(&[&str], &str)] = &[
     (&["CREATE TEMP VIEW work AS SELECT 7 AS v"], "SELECT * FROM work"),
     (&["SET search_path = mine, public", "BEGIN; CREATE TABLE work (v int)"], "DELETE FROM work; COMMIT"),
     (&["BEGIN; CREATE TABLE fresh (v int); DELETE FROM work WHERE false"], "COMMIT"),
-    // Last, since its end shows that the workspaces are gone.
+    // Last, since its end shows that the pending DDL is discarded.
     (&["BEGIN; ALTER TABLE claimed ADD COLUMN w int"], "INSERT INTO claimed VALUES (1, 1)"),
 ];
 
@@ -40,7 +40,7 @@ async fn session(node: &Node, statements: &[&str]) -> Sql {
 }
 
 #[tokio::test]
-async fn a_session_whose_tables_were_taken_ends_and_leaves_lasting_tables_alone() {
+async fn abandoned_session_ends_and_spares_permanent_tables() {
     let mut cluster = Cluster::start(3, 1);
     cluster.wait_voters(3);
     let leader = cluster.leader();

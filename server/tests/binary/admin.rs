@@ -53,7 +53,7 @@ async fn metrics_count_what_happened() {
 }
 
 #[test]
-fn the_end_of_a_certificate_is_in_the_log_the_metrics_and_the_status() {
+fn certificate_expiry_is_in_log_metrics_and_status() {
     let certs = Certs::new("setup --days 10 --node n1=127.0.0.1");
     let node = Node::start_with(&["--certs", &certs.path("n1")]);
     assert!(node.log().contains("days_left=9"), "{}", node.log());
@@ -64,7 +64,7 @@ fn the_end_of_a_certificate_is_in_the_log_the_metrics_and_the_status() {
 
 #[test]
 #[ignore = "second suite: needs libfaketime"]
-fn a_certificate_from_the_future_invites_a_restart_and_one_of_version_1_is_explained() {
+fn future_and_version_1_certificates_are_explained() {
     let folder = tempfile::tempdir().unwrap();
     let script = r#"
         LD_PRELOAD=$(echo /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME=+2d "$0" cert setup --node n1=127.0.0.1
@@ -121,7 +121,7 @@ fn an_access_node_without_a_cluster_lives_and_is_not_ready() {
 }
 
 #[test]
-fn a_data_node_whose_cluster_is_not_there_says_whom_it_asks() {
+fn data_node_without_cluster_names_join_address() {
     let folder = tempfile::tempdir().unwrap();
     let nobody = Port::take();
     let mut node = Node::new(NodeSpec {

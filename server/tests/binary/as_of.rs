@@ -15,7 +15,7 @@ const TABLE: &str = "CREATE TABLE m (time int NOT NULL, device text, v int);
     INSERT INTO m VALUES (1, 'a', 1), (2, 'b', 2), (11, 'a', 3), (12, 'b', 4)";
 const STATE: &str = "SELECT count(*), sum(v) FROM m";
 
-/// A time with quiet around it.
+/// A time with no commit near it.
 async fn moment(sql: &Sql) -> String {
     sleep(QUIET).await;
     let time = sql.one("SELECT now()").await;
@@ -39,7 +39,7 @@ fn meta_of(node: &Node) -> MetaClient {
     MetaClient::new(Channels::default(), vec![node.cluster_address()])
 }
 
-/// Waits until the meta group's log has not grown for longer than the pause between two entries with marks.
+/// Waits until the meta group's log has not grown for longer than the pause between two time index entries.
 async fn until_logged(node: &Node) {
     let (meta, deadline) = (meta_of(node), Instant::now() + PATIENCE);
     let mut applied = 0;
@@ -113,7 +113,7 @@ async fn psql_alone_undoes_a_wrong_delete() {
 }
 
 #[tokio::test]
-async fn the_past_cannot_be_written_and_bad_times_are_refused() {
+async fn as_of_rejects_writes_and_bad_times() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run(&format!("{TABLE}; CREATE SEQUENCE s")).await;
@@ -169,7 +169,7 @@ async fn the_past_cannot_be_written_and_bad_times_are_refused() {
 }
 
 #[tokio::test]
-async fn only_an_owner_reads_the_past_by_whichever_way() {
+async fn only_owners_read_as_of() {
     let node = Node::start();
     let (sql, exporter) = (node.connect().await, node.connect().await);
     sql.run("CREATE ROLE owner; CREATE ROLE reader; GRANT CREATE ON SCHEMA public TO owner; SET ROLE owner").await;
@@ -263,7 +263,7 @@ async fn compatible_and_rolled_back_changes_keep_the_past() {
 }
 
 #[tokio::test]
-async fn whatever_was_redefined_since_is_refused_and_the_rest_is_right() {
+async fn as_of_rejects_only_redefined_objects() {
     let node = Node::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run(TABLE).await;
@@ -315,7 +315,7 @@ async fn whatever_was_redefined_since_is_refused_and_the_rest_is_right() {
 }
 
 #[tokio::test]
-async fn purged_history_is_refused() {
+async fn purged_history_is_rejected() {
     let node = Node::start_with(&["--set", "data.history=1s"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2)").await;
@@ -326,7 +326,7 @@ async fn purged_history_is_refused() {
 }
 
 #[tokio::test]
-async fn marks_outlive_their_leader_and_its_last_second_is_right_or_refused() {
+async fn time_index_survives_leader_change() {
     let mut cluster = Cluster::start(3, 1);
     cluster.wait_voters(3);
     let leader = cluster.leader();

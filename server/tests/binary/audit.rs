@@ -25,7 +25,7 @@ async fn the_audited_statement_is_quoted_wherever_it_stands() {
 }
 
 #[tokio::test]
-async fn a_password_in_code_is_not_shown() {
+async fn password_in_routine_is_not_shown() {
     let node = Node::start();
     let (sql, watcher) = (node.connect().await, node.connect().await);
     let change = "EXECUTE format('ALTER ROLE r PASSWORD %L', p);";

@@ -1,4 +1,4 @@
-//! What operators type around backups: the command line, the calls and who may make them, the policy, the manual.
+//! The operator's interface to backups: the command line, the calls and their privileges, the policy, the manual.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -20,7 +20,7 @@ const WHOLE: &str = "400|80200";
 const RUNNING: &str = "SELECT operation, backup FROM meridian_information.backup_progress";
 const NAMES: &str = "SELECT name FROM meridian_information.backups ORDER BY number";
 
-/// An operator's folder, with a store and the configuration that names it.
+/// An operator's directory, with a store and the configuration that names it.
 struct Desk {
     folder: tempfile::TempDir,
     config: String,
@@ -54,7 +54,7 @@ impl Desk {
         meridian(&[&["backup"], arguments, &["--config", &self.config]].concat())
     }
 
-    /// Flips a bit in the largest file below a folder of that name.
+    /// Flips a bit in the largest file below a directory of that name.
     fn damage(&self, below: &str) {
         let files = snapshot(&self.store()).into_iter().filter(|(path, _)| path.iter().any(|part| part == below));
         let (path, mut bytes) = files.max_by_key(|(_, bytes)| bytes.len()).unwrap();
@@ -120,7 +120,7 @@ async fn the_command_line_takes_lists_drops_and_restores() {
 
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
-async fn verify_and_the_view_tell_of_damage() {
+async fn verify_and_view_report_damage() {
     let desk = Desk::new();
     let (node, sql) = desk.filled().await;
     sql.run("INSERT INTO conditions SELECT '2026-01-01', md5(n::text), random() FROM generate_series(1, 5000) n").await;
@@ -338,7 +338,7 @@ fn the_configuration_is_checked_and_shows_no_secret() {
 
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
-async fn a_dump_with_two_copies_is_restored_on_one_node() {
+async fn dump_with_two_replicas_restores_on_one_node() {
     let (cluster, one, folder) = (Cluster::start(1, 2), Node::start(), tempfile::tempdir().unwrap());
     let sql = cluster.connect().await;
     sql.run(&TABLE.replace("'time');", "'time', replication_factor => 2);")).await;
@@ -418,7 +418,7 @@ fn cure(disaster: &str) -> Vec<String> {
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
-async fn the_cures_for_lost_nodes_and_objects_work() {
+async fn documented_recovery_commands_work() {
     let (desk, tier) = (Desk::new(), tempfile::tempdir().unwrap());
     let flags = ["--config", &desk.config, "--set", &format!("tier.url=file://{}", tier.path().display())];
     let mut cluster = Cluster::start_with(3, 2, &flags);

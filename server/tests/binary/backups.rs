@@ -1,4 +1,4 @@
-//! Backups and restores: what comes back is what was there at one moment.
+//! Backups and restores: a restore gives the state of one moment.
 
 mod archive;
 mod archive_judge;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::common::{Cluster, Node, Output, Sql, meridian};
 
-/// A folder for backups.
+/// A directory for backups.
 struct Folder {
     folder: tempfile::TempDir,
     setting: String,
@@ -129,7 +129,7 @@ async fn go_on(sql: &Sql) {
     sql.run("CREATE TABLE later (id serial, time int NOT NULL); SELECT create_hypertable('later', 'time', chunk_time_interval => 9)").await;
 }
 
-/// The time, with the quiet around it that makes it exact.
+/// The time, with pauses around it that make it exact.
 async fn moment(sql: &Sql) -> String {
     tokio::time::sleep(Duration::from_millis(250)).await;
     let now = sql.one("SELECT now()").await;
@@ -173,7 +173,7 @@ async fn a_backup_of_three_nodes_is_restored_on_one_and_on_five() {
 }
 
 #[tokio::test]
-async fn backups_share_what_has_not_changed_and_are_dropped_alone() {
+async fn backups_share_unchanged_files_and_drop_independently() {
     let folder = Folder::new();
     let mut node = Node::start_with(&folder.flags());
     let sql = node.connect().await;
@@ -313,7 +313,7 @@ fn psql(node: &Node, statement: &str) -> String {
 
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
-async fn a_restore_tells_what_is_left_to_do() {
+async fn restore_reports_remaining_steps() {
     let folder = Folder::new();
     let (node, other) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
     let sql = node.connect().await;

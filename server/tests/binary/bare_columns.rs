@@ -1,5 +1,5 @@
-//! Functions of a time column in conditions and groups, long products of numerics, and functions of texts that repeat.
-//! Plans compute these in other ways than they are written, and must still give PostgreSQL's rows.
+//! Functions of a time column in conditions and groups, long products of numerics, and functions of strings that
+//! repeat. Plans compute these in other ways than they are written, and must still give PostgreSQL's rows.
 
 use crate::common::{Node, Postgres, Sql, Twins};
 
@@ -159,7 +159,7 @@ async fn long_products_of_numerics_are_exact_beyond_128_bits() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
-async fn functions_of_repeating_texts_give_each_row_its_own_result() {
+async fn functions_of_repeated_strings_are_right_for_each_row() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let twins = Twins { ours: node.connect().await, theirs: postgres.connect().await };
     same(&twins, "CREATE TABLE s (n int, labels jsonb)").await;

@@ -119,7 +119,7 @@ async fn buckets_that_race_through_several_access_nodes_get_one_table_each() {
 }
 
 #[tokio::test]
-async fn points_that_need_too_many_chunks_are_refused() {
+async fn points_that_need_too_many_chunks_are_rejected() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz PRIMARY KEY, v float8)").await;

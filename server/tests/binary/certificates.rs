@@ -143,7 +143,7 @@ fn a_client_logs_in_by_the_certificate_of_its_role() {
 
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
-async fn a_revoked_certificate_is_refused_and_loses_its_connection() {
+async fn a_revoked_certificate_is_rejected_and_loses_its_connection() {
     let (certs, node) = Certs::with_node(&[]);
     certs.create("create-node --data dn2=127.0.0.1");
     let credentials = Credentials::open(CertificateFiles::of_node(Path::new(&certs.path("dn2")))).unwrap();
@@ -176,7 +176,7 @@ async fn a_revoked_certificate_is_refused_and_loses_its_connection() {
 }
 
 #[test]
-fn useless_certificates_are_refused_before_anything_is_written() {
+fn useless_certificates_are_rejected_before_anything_is_written() {
     let certs = Certs::new("create-ca");
     let key = std::fs::read(certs.path("ca.key")).unwrap();
     for (words, message) in [

@@ -14,7 +14,7 @@ async fn create_hypertable(sql: &Sql) {
 }
 
 #[tokio::test]
-async fn rows_change_in_every_type_and_returning_tells_of_them() {
+async fn changes_and_returning_work_for_every_type() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int, name text, c char(5), n numeric(8,2), f float8, d date, j jsonb, a int[])").await;
@@ -36,7 +36,7 @@ async fn rows_change_in_every_type_and_returning_tells_of_them() {
 }
 
 #[tokio::test]
-async fn a_transaction_sees_its_own_changes_and_takes_them_back() {
+async fn transaction_sees_and_rolls_back_own_changes() {
     let node = Node::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run("CREATE TABLE t (id int, name text); INSERT INTO t VALUES (1, 'a'), (2, 'b')").await;
@@ -51,7 +51,7 @@ async fn a_transaction_sees_its_own_changes_and_takes_them_back() {
 }
 
 #[tokio::test]
-async fn compressed_chunks_change_like_others_and_keep_it_over_a_crash() {
+async fn changes_of_compressed_chunks_survive_crash() {
     let mut node = Node::start();
     let sql = node.connect().await;
     create_hypertable(&sql).await;

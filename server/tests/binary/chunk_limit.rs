@@ -20,7 +20,7 @@ async fn assert_refused(sql: &Sql, statement: &str) {
 }
 
 #[tokio::test]
-async fn a_mistaken_interval_is_refused_before_a_chunk_exists() {
+async fn a_mistaken_interval_is_rejected_before_a_chunk_exists() {
     let node = Node::start();
     let sql = node.connect().await;
     for (key, interval, per_second) in
@@ -56,7 +56,7 @@ async fn a_sparse_backfill_is_written_whole() {
 }
 
 #[tokio::test]
-async fn chunks_from_before_the_refusal_are_dropped_unless_others_have_rows_in_them() {
+async fn rejected_statement_drops_its_unused_chunks() {
     let mut cluster = Cluster::start(1, 2);
     let (sql, other) = (cluster.connect().await, cluster.connect().await);
     create(&sql, "", "86400").await;

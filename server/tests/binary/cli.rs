@@ -30,7 +30,7 @@ fn status_and_node_list_show_every_node() {
 }
 
 #[test]
-fn every_node_tells_how_much_room_its_disk_has() {
+fn nodes_report_free_disk_space() {
     let cluster = Cluster::start(2, 1);
     let address = cluster.access[0].cluster_address();
     let deadline = Instant::now() + PATIENCE;
@@ -83,7 +83,7 @@ fn a_cluster_that_does_not_answer_is_a_failure_of_one_line() {
 }
 
 #[test]
-fn version_is_told_in_text_and_json() {
+fn version_prints_as_text_and_json() {
     assert_eq!(meridian(&["version", "--json"]).json()["version"], env!("CARGO_PKG_VERSION"));
     assert!(meridian(&["version"]).stdout.starts_with(concat!("meridian ", env!("CARGO_PKG_VERSION"))));
 }

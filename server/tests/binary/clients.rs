@@ -1,4 +1,4 @@
-//! Clients that others wrote: psql, and what Python has. What the set-up of README.md installs must be there.
+//! Third-party clients: psql and Python's drivers. They must be installed as README.md describes.
 
 mod tools;
 mod programs;
@@ -31,7 +31,7 @@ fn check_script(script: &str) {
 
 #[test]
 #[ignore = "second suite: needs Python"]
-fn psycopg_does_what_an_application_does() {
+fn psycopg_runs_an_application() {
     check_script(PSYCOPG_SCRIPT);
 }
 
@@ -49,7 +49,7 @@ fn drivers_read_the_catalogs_and_use_cursors_and_savepoints() {
 
 #[test]
 #[ignore = "second suite: needs Python"]
-fn data_frames_and_objects_go_in_and_come_back() {
+fn data_frames_and_objects_round_trip() {
     check_script(include_str!("clients/frames_test.py"));
 }
 
@@ -65,19 +65,19 @@ fn psql_completes_names_within_a_transaction() {
     check_script(include_str!("clients/terminal_test.py"));
 }
 
-/// What psql prints for a command, its blanks made one.
+/// The output of psql for a command, with runs of spaces collapsed.
 fn psql(node: &Node, command: &str) -> String {
     let mut psql = Command::new("psql");
     psql.args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string(), "-U", "meridian", "-X", "-c", command]);
     let output = run(psql);
-    // That there is nothing to list is told on stderr, too.
+    // An empty list is reported on stderr, too.
     assert!(output.code == Some(0) && !output.stderr.contains("ERROR"), "{command}: {output:?}");
     output.stdout.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[test]
 #[ignore = "second suite: needs psql"]
-fn psql_describes_what_there_is() {
+fn psql_describes_objects() {
     let node = Node::start();
     let created = "CREATE TABLE conditions (time timestamptz NOT NULL, device text, t float8 DEFAULT 1.5)";
     assert_eq!(psql(&node, created), "CREATE TABLE");
@@ -145,7 +145,7 @@ SELECT sum(v) FROM t;
 
 #[test]
 #[ignore = "second suite: needs psql"]
-fn pg_isready_says_that_it_is() {
+fn pg_isready_succeeds() {
     let node = Node::start();
     let mut command = Command::new("pg_isready");
     command.args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string()]);

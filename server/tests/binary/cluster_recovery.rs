@@ -27,7 +27,7 @@ const TWO_COPIES: &str = "SELECT set_replication_factor('m', 2)";
 /// The sum of `m`, and whether its ids differ.
 const SUM: &str = "SELECT sum(v), count(DISTINCT id) = count(*) FROM m";
 
-/// An access node with an empty folder beside the folder of `other`.
+/// An access node with an empty directory beside the directory of `other`.
 fn empty_access_node(other: &Node, name: &str, join: Option<&Node>) -> Node {
     let (folder, join) = (other.folder().with_file_name(name), join.map(Node::cluster_address).into_iter().collect());
     let mut node = Node::new(NodeSpec { role: "access", name: name.to_owned(), folder, join, flags: Vec::new() });
@@ -58,7 +58,7 @@ fn data_node(node: &Node) -> RecoveryClient<tonic::transport::Channel> {
     RecoveryClient::new(Channels::new().channel(&node.cluster_address()))
 }
 
-/// Waits until the view in a node's folder meets a condition.
+/// Waits until the view in a node's directory meets a condition.
 async fn stored_view(node: &Node, is_wanted: impl Fn(&CatalogView) -> bool) -> CatalogView {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -194,7 +194,7 @@ async fn a_returning_majority_ends_and_harms_nothing() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_given_up_is_refused_and_keeps_its_files() {
+async fn a_node_that_was_given_up_is_rejected_and_keeps_its_files() {
     let mut cluster = Cluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run(&TABLE.replace(" m ", " single ").replace("'m'", "'single'")).await;
@@ -345,7 +345,7 @@ async fn a_damaged_view_stops_no_node_and_is_not_relied_on() {
 
 #[tokio::test]
 #[ignore = "second suite: needs a mount namespace"]
-async fn a_full_disk_still_takes_the_view() {
+async fn catalog_view_is_stored_on_full_disk() {
     let disk = SmallDisk::new(96);
     let mut cluster = Cluster::start(1, 0);
     cluster.add_data_on(&disk, "dn1", &["--shards", "1", "--set", "data.wal_file=4MiB"]);

@@ -1,4 +1,4 @@
-//! Code in the database beyond what a scenario file can show: COPY, the SDK, parameters, conflicts and the scheduler.
+//! Routines beyond what a scenario file can show: COPY, the SDK, parameters, conflicts and the scheduler.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const SCHEMA: &str = "
     CREATE TRIGGER late AFTER INSERT OR UPDATE ON m FOR EACH ROW EXECUTE FUNCTION note()";
 
 #[tokio::test]
-async fn triggers_fire_once_at_every_door_and_jobs_run_by_themselves() {
+async fn triggers_fire_once_in_every_front_end_and_jobs_run() {
     let cluster = Cluster::start(1, 3);
     let (node, sql) = (&cluster.access[0], cluster.access[0].connect().await);
     sql.run(SCHEMA).await;

@@ -1,4 +1,4 @@
-//! The short paths of commits: shared syncs, deferred outcomes, buffered changes and groups of inserts (R47 to R50).
+//! The fast paths of commits: shared syncs, deferred outcomes, buffered changes and groups of inserts (R47 to R50).
 
 use std::cell::Cell;
 

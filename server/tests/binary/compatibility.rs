@@ -16,7 +16,7 @@ fn the_page_lists_what_the_tests_cover() {
     assert_generated(&format!("{TESTS}/COVERAGE.md"), "compatibility", &tables);
 }
 
-/// Relative paths and texts of the test files below a folder.
+/// Relative paths and texts of the test files below a directory.
 fn files_in(folder: &Path, prefix: &str) -> Vec<(String, String)> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {

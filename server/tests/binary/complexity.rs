@@ -1,4 +1,4 @@
-//! Statements that nest deep or are long: they are answered, or refused with 54001, and soon; and the node lives on.
+//! Statements that nest deep or are long: they are answered, or rejected with 54001, and soon; and the node lives on.
 
 use std::time::{Duration, Instant};
 
@@ -166,7 +166,7 @@ async fn conditions_that_may_fail_nest_as_deep_as_others() {
 }
 
 #[tokio::test]
-async fn what_nests_too_deep_is_refused_soon() {
+async fn excessive_nesting_is_rejected_quickly() {
     let (node, sql) = start().await;
     let nested = |open: &str, inner: &str, close: &str, levels: usize| {
         format!("SELECT {}{inner}{} FROM h", open.repeat(levels), close.repeat(levels))
@@ -190,7 +190,7 @@ async fn what_nests_too_deep_is_refused_soon() {
 
 /// `random() < 0.5` is asked once for each row, though the right side is asked for some rows only.
 #[tokio::test]
-async fn what_is_another_thing_each_time_is_asked_once() {
+async fn volatile_expression_is_evaluated_once() {
     let (node, sql) = start().await;
     let share = async |condition: &str| -> f64 {
         let query =

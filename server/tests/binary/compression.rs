@@ -1,5 +1,5 @@
-//! Compression through SQL: the rows stay what they were through compress, new rows, recompress, decompress, restarts
-//! and kills; sizes and views tell what happened; what cannot be is refused as TimescaleDB does.
+//! Compression through SQL. Rows survive compress, inserts, recompress, decompress, restarts and kills. Sizes and views
+//! report the result. Invalid requests are rejected as in TimescaleDB.
 
 // covers function: compress_chunk, decompress_chunk, recompress_chunk, chunk_compression_stats
 // covers function: hypertable_compression_stats, hypertable_size, hypertable_detailed_size, chunks_detailed_size
@@ -37,7 +37,7 @@ async fn load(sql: &Sql) {
     assert_eq!(sql.copy("COPY m FROM STDIN WITH (FORMAT csv)", &data).await.unwrap(), ROWS as u64);
 }
 
-/// What queries of every kind answer.
+/// The results of queries of every kind.
 async fn answers(sql: &Sql) -> Vec<String> {
     let mut answers = sql.rows("SELECT time, device, site, v, n FROM m ORDER BY n, time, device").await;
     for query in [
@@ -365,7 +365,7 @@ async fn calls_work_with_parameters_in_the_extended_protocol() {
     let error = sql.client.query_one(&compress, &[&chunks[0], &false]).await.unwrap_err();
     assert_eq!(sqlstate_of(&error), "42710");
     sql.run("INSERT INTO m SELECT * FROM m").await;
-    // The chunk hears a moment after the statement that its rows are committed.
+    // The chunk resolves its write intents a moment after the statement.
     let deadline = Instant::now() + PATIENCE;
     while let Err(error) = sql.client.execute("CALL recompress_chunk($1)", &[&chunks[0]]).await {
         assert_eq!(sqlstate_of(&error), "P0001");
@@ -442,7 +442,7 @@ async fn writes_go_on_while_chunks_are_compressed() {
 }
 
 #[tokio::test]
-async fn what_was_done_already_is_a_notice_when_asked_for() {
+async fn redundant_calls_give_notice_on_request() {
     let node = Node::start();
     let (client, mut connection) = {
         let mut config = tokio_postgres::Config::new();

@@ -45,7 +45,7 @@ fn a_wrong_key_ends_the_start_with_code_2_and_a_suggestion() {
 }
 
 #[test]
-fn a_wrong_value_says_what_is_wanted() {
+fn invalid_value_error_names_expected_form() {
     let output = meridian(&["start", "--set", "data.memtable=lots"]);
     assert_eq!(output.code, Some(2));
     assert_eq!(
@@ -85,7 +85,7 @@ async fn log_files_have_the_size_that_was_asked_for() {
 }
 
 #[test]
-fn what_show_prints_can_be_used_as_a_file() {
+fn config_show_output_is_valid_config_file() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("m.toml");
     let shown = meridian(&["config", "show", "--set", "data.memtable=128MiB"]);

@@ -69,7 +69,7 @@ async fn every_query_of_the_page_runs() {
 }
 
 #[test]
-fn the_console_does_not_open_ingest_to_pages_and_refusals_are_counted() {
+fn the_console_does_not_open_ingest_to_pages_and_rejections_are_counted() {
     let node = Node::start();
     let head = ["POST /write HTTP/1.1", "Host: localhost", "Origin: http://localhost"];
     assert!(send(&node, &head, "m v=1").0.starts_with("HTTP/1.1 403"));

@@ -1,4 +1,4 @@
-//! Copies of an access node's folder, and processes of one node that meet: the wrong one ends, and says why.
+//! Copies of an access node's directory, and duplicate processes of one node: the wrong one ends, and says why.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use crate::common::{Cluster, Node, NodeSpec, meridian, run, snapshot, until};
 
-/// A copy of a folder, beside it.
+/// A copy of a directory, beside it.
 fn copy(folder: &Path, name: &str) -> PathBuf {
     let target = folder.with_file_name(name);
     let mut command = Command::new("cp");
@@ -16,7 +16,7 @@ fn copy(folder: &Path, name: &str) -> PathBuf {
     target
 }
 
-/// A process on that folder, at ports of its own, that is not told of anybody.
+/// A process on that directory, with its own ports and without `--join`.
 fn stray(folder: PathBuf, name: &str) -> Node {
     Node::new(NodeSpec { role: "access", name: name.to_owned(), folder, join: Vec::new(), flags: Vec::new() })
 }
@@ -35,7 +35,7 @@ fn members(cluster: &Cluster) -> usize {
 }
 
 #[tokio::test]
-async fn a_copy_that_is_told_of_nobody_asks_those_whom_its_folder_knows() {
+async fn copy_without_join_asks_stored_peers() {
     let mut cluster = Cluster::start(3, 1);
     cluster.wait_voters(3);
     cluster.access[2].kill();
@@ -60,7 +60,7 @@ async fn a_copy_that_is_told_of_nobody_asks_those_whom_its_folder_knows() {
 }
 
 #[test]
-fn a_copy_of_the_only_access_node_finds_it_where_the_folder_was_used_last() {
+fn copy_of_only_access_node_probes_last_address() {
     let mut cluster = Cluster::start(1, 1);
     let folder = copy(cluster.access[0].folder(), "copy");
     let before = snapshot(&folder);
@@ -86,7 +86,7 @@ fn a_copy_of_the_only_access_node_finds_it_where_the_folder_was_used_last() {
 }
 
 #[tokio::test]
-async fn a_copy_that_came_up_unseen_ends_once_the_cluster_hears_of_it() {
+async fn unnoticed_copy_ends_once_detected() {
     let mut cluster = Cluster::start(3, 1);
     cluster.wait_voters(3);
     let sql = cluster.connect().await;
@@ -119,7 +119,7 @@ async fn a_copy_that_came_up_unseen_ends_once_the_cluster_hears_of_it() {
 }
 
 #[tokio::test]
-async fn the_older_process_of_a_node_ends_when_it_hears_of_the_newer_one() {
+async fn older_incarnation_ends_when_newer_is_detected() {
     let mut cluster = Cluster::start(3, 1);
     cluster.wait_voters(3);
     let leader = cluster.leader();
@@ -170,7 +170,7 @@ async fn a_member_that_moves_finds_a_leader_that_has_moved_meanwhile() {
     cluster.access[0] = stray(copy(cluster.access[0].folder(), "an1-moved"), "an1");
     cluster.access[0].run();
     cluster.access[0].wait_ready();
-    // A leader that stops hands its office over.
+    // A leader that stops transfers its leadership.
     while cluster.leader() != 0 {
         cluster.access[2].stop();
         cluster.access[2].run();
@@ -183,7 +183,7 @@ async fn a_member_that_moves_finds_a_leader_that_has_moved_meanwhile() {
 }
 
 #[tokio::test]
-async fn an_only_access_node_hears_from_data_nodes_that_it_was_started_elsewhere() {
+async fn only_access_node_learns_of_duplicate_from_data_nodes() {
     let mut cluster = Cluster::start(1, 1);
     cluster.access[0].signal(Signal::SIGSTOP);
     let folder = copy(cluster.access[0].folder(), "elsewhere");

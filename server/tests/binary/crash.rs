@@ -153,7 +153,7 @@ async fn only_ddl_that_was_never_proposed_is_said_to_be_surely_missing() {
     let sql = cluster.access[leader].connect().await;
     // Only the commit can have an unknown outcome: the steps before it are private to the transaction.
     sql.run("BEGIN; CREATE SCHEMA s").await;
-    // A transaction with a workspace first asks the meta group whether it still has that.
+    // A transaction with pending DDL first asks the meta group whether it still has that.
     let other = cluster.access[leader].connect().await;
     other.run("BEGIN; CREATE TABLE t (v int)").await;
     let followers: Vec<usize> = (0..3).filter(|position| *position != leader).collect();

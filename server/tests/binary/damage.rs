@@ -108,7 +108,7 @@ async fn a_flipped_bit_in_a_segment_is_reported_and_never_returned() {
     node.assert_no_panic();
 }
 
-/// Starts a node whose files were changed: `None` when it runs, else its last words.
+/// Starts a node whose files were changed: `None` when it runs, else its error.
 fn start_or_refuse(node: &mut Node) -> Option<String> {
     let mut command = node.command();
     let log = node.folder().with_extension("start");

@@ -265,7 +265,7 @@ async fn backups_keep_the_databases_apart() {
 }
 
 #[tokio::test]
-async fn a_login_without_a_quorum_is_refused() {
+async fn a_login_without_a_quorum_is_rejected() {
     let cluster = Cluster::start(3, 1);
     let port = cluster.access[0].sql_port();
     cluster.access[1..].iter().for_each(|node| node.signal(Signal::SIGSTOP));

@@ -1,4 +1,4 @@
-//! A data node that is gone: who needs it hears so by its name, who does not goes on.
+//! A dead data node: statements that need it fail with its name, and the others go on.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ fn insert_spread(round: u32) -> String {
     format!("INSERT INTO spread VALUES {}", rows.join(", "))
 }
 
-/// The statement is refused for want of that node.
+/// Asserts that the statement is rejected because that node is down.
 #[track_caller]
 fn assert_told(error: &tokio_postgres::Error, node: &str) {
     let message = error.as_db_error().map(|db| db.message().to_owned()).unwrap_or_default();
@@ -56,7 +56,7 @@ async fn statements_that_need_a_dead_node_fail_and_the_others_do_not_notice() {
     assert_told(&waiting.await.unwrap().unwrap_err(), "dn2");
     assert!(meanwhile > 0);
 
-    // Whatever comes later hears it at once.
+    // Later statements fail at once.
     for statement in [
         "SELECT count(*) FROM on2".to_owned(),
         "INSERT INTO on2 VALUES ('2024-01-02', 2)".to_owned(),
@@ -68,7 +68,7 @@ async fn statements_that_need_a_dead_node_fail_and_the_others_do_not_notice() {
     let data = (0..40).map(|row| format!("2024-01-01\tcopied-{row}\n")).collect::<String>();
     assert_told(&sql.copy("COPY spread FROM STDIN", &data).await.unwrap_err(), "dn2");
 
-    // New tables and new chunks come to nodes that live.
+    // New tables and new chunks are placed on live nodes.
     sql.run("CREATE TABLE fresh (time timestamptz NOT NULL, v int)").await;
     sql.run("SELECT create_hypertable('fresh', 'time')").await;
     let days = "generate_series('2024-01-01'::timestamptz, '2024-03-01', '1 day') AS days(day)";
@@ -77,7 +77,7 @@ async fn statements_that_need_a_dead_node_fail_and_the_others_do_not_notice() {
     sql.run("CREATE TABLE plain (v int)").await;
     sql.run("INSERT INTO plain VALUES (1)").await;
 
-    // Nothing of what was refused is there when it is back.
+    // No rejected write is visible after the node returns.
     cluster.data[1].run();
     cluster.data[1].wait_ready();
     assert_eq!(eventually(&sql, "SELECT count(*) FROM spread").await, "40");

@@ -17,7 +17,7 @@ fn processes_of(folder: &Path) -> Vec<String> {
 }
 
 #[test]
-fn the_demo_loads_asks_and_leaves_nothing_behind() {
+fn demo_loads_queries_and_cleans_up() {
     let temporary = tempfile::tempdir().unwrap();
     let mut command = binary();
     command.args(["demo", "--exit"]).env("TMPDIR", temporary.path());
@@ -29,7 +29,7 @@ fn the_demo_loads_asks_and_leaves_nothing_behind() {
         "26115 rows",
         "kill -9 dn3",
         "count(*) finds every row",
-        "two copies again",
+        "two replicas again",
         "ExpressJet Airlines Inc.",
         "10 rows in",
         "3 rows in",

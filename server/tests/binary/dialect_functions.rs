@@ -236,7 +236,7 @@ async fn reals_stay_reals() {
 }
 
 #[tokio::test]
-async fn sets_are_rows() {
+async fn set_returning_functions_give_rows() {
     let node = Node::start();
     let sql = connect(&node).await;
     check(&sql, &[
@@ -263,7 +263,7 @@ async fn sets_are_rows() {
 }
 
 #[tokio::test]
-async fn sizes_and_ends_of_texts() {
+async fn left_right_and_size_functions() {
     let node = Node::start();
     let sql = connect(&node).await;
     check(&sql, &[
@@ -290,7 +290,7 @@ async fn subscripts_outside_of_an_array_are_null() {
 }
 
 #[tokio::test]
-async fn texts_are_read_by_templates() {
+async fn strings_are_parsed_by_templates() {
     let node = Node::start();
     let sql = connect(&node).await;
     check(&sql, &[

@@ -73,7 +73,7 @@ async fn transactions_are_started_by_their_name() {
 }
 
 #[tokio::test]
-async fn literals_take_the_types_of_what_they_meet() {
+async fn literals_take_types_from_context() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (ts timestamptz, n int)").await;
@@ -102,7 +102,7 @@ async fn literals_take_the_types_of_what_they_meet() {
 }
 
 #[tokio::test]
-async fn what_is_distinct_ends_before_and_and_or() {
+async fn is_distinct_from_binds_tighter_than_and_or() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (b bool, n int)").await;
@@ -194,7 +194,7 @@ async fn zero_and_minus_zero_are_one_value() {
 }
 
 #[tokio::test]
-async fn the_last_moment_of_all_is_in_the_last_chunk() {
+async fn maximum_timestamp_is_in_last_chunk() {
     let node = Node::start();
     let sql = node.connect().await;
     for interval in [1, 7, i64::MAX] {

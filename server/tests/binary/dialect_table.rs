@@ -1,5 +1,5 @@
 //! The places where DataFusion's SQL differs from PostgreSQL's, and the catalog queries of tools. Each statement gives
-//! PostgreSQL's names, types and values, or is refused with 0A000 and a hint.
+//! PostgreSQL's names, types and values, or is rejected with 0A000 and a hint.
 
 use crate::common::{Node, Postgres, Sql, sqlstate_of};
 

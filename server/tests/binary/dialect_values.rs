@@ -1,5 +1,5 @@
-//! Values, functions and result types where PostgreSQL 15 and a query engine of other habits part. Every expected row
-//! is what PostgreSQL 15 answers to the same statement, NULL as `-`.
+//! Values, functions and result types where PostgreSQL 15 and other query engines differ. Every expected row is what
+//! PostgreSQL 15 answers to the same statement, NULL as `-`.
 
 use crate::common::{Node, Sql};
 
@@ -41,7 +41,7 @@ async fn char_ignores_the_spaces_at_its_end() {
         ],
     )
     .await;
-    // An explicit cast cuts, an assignment refuses.
+    // An explicit cast cuts, an assignment rejects.
     check_states(&sql, &[("INSERT INTO c (a) VALUES ('abcd')", "22001"), ("INSERT INTO c (b) SELECT 123456", "22001")])
         .await;
     let copied = sql.copy("COPY c (id, a) FROM STDIN", "5\tz  \n").await;

@@ -1,4 +1,4 @@
-//! Directories and ports that refuse.
+//! Unusable directories and ports.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -16,14 +16,14 @@ fn spec(folder: &std::path::Path) -> NodeSpec {
 }
 
 #[test]
-fn a_folder_in_use_is_refused() {
+fn a_directory_in_use_is_rejected() {
     let node = Node::start();
     let second = Node::new(spec(node.folder()));
     let output = second.run_to_failure();
     assert_eq!(output.code, Some(1));
     assert_eq!(
         output.error_line(),
-        format!("meridian: data folder {} is in use by process {}", node.folder().display(), node.process_id())
+        format!("meridian: data directory {} is in use by process {}", node.folder().display(), node.process_id())
     );
 }
 
@@ -46,7 +46,7 @@ fn a_port_in_use_is_named_with_its_key() {
 }
 
 #[test]
-fn a_port_in_use_leaves_a_folder_as_it_is() {
+fn a_port_in_use_leaves_a_directory_as_it_is() {
     let mut node = Node::start();
     assert_eq!(node.stop(), Some(0));
     let before = snapshot(node.folder());
@@ -60,7 +60,7 @@ fn a_port_in_use_leaves_a_folder_as_it_is() {
 }
 
 #[test]
-fn a_folder_of_a_newer_format_is_refused_by_name_and_untouched() {
+fn a_directory_of_a_newer_format_is_rejected_by_name_and_untouched() {
     let mut node = Node::start();
     assert_eq!(node.stop(), Some(0));
     // The file, and where its version stands in the payload of its record.
@@ -117,7 +117,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 #[tokio::test]
-async fn files_of_a_newer_format_are_refused_by_name_and_untouched() {
+async fn files_of_a_newer_format_are_rejected_by_name_and_untouched() {
     let mut node = Node::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id bigint, filler text)").await;
@@ -168,7 +168,7 @@ pub fn in_namespace(command: &Command, setup: &str) -> Command {
 
 #[test]
 #[ignore = "second suite: needs a mount namespace"]
-fn a_read_only_disk_is_told() {
+fn read_only_disk_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::new(spec(&folder.path().join("data")));
     let mount = format!("mount -t tmpfs -o ro none {}", folder.path().display());
@@ -179,7 +179,7 @@ fn a_read_only_disk_is_told() {
 
 #[test]
 #[ignore = "second suite: needs a mount namespace"]
-fn a_disk_that_is_full_at_the_start_is_told() {
+fn full_disk_at_start_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let node = Node::new(spec(&data));
@@ -245,7 +245,7 @@ fn assert_says_what_to_do(error: &tokio_postgres::Error) {
 
 #[tokio::test]
 #[ignore = "second suite: needs a mount namespace"]
-async fn on_a_full_disk_writes_are_refused_reads_go_on_and_all_resumes_with_space() {
+async fn full_disk_rejects_writes_serves_reads_and_recovers() {
     let disk = SmallDisk::new(256);
     let mut node = node_on(&disk);
     run_on(&disk, &mut node);
@@ -289,7 +289,7 @@ async fn on_a_full_disk_writes_are_refused_reads_go_on_and_all_resumes_with_spac
 
 #[tokio::test]
 #[ignore = "second suite: needs a mount namespace"]
-async fn a_start_on_a_full_disk_is_refused_and_what_was_acknowledged_is_there_with_space() {
+async fn start_on_full_disk_fails_and_loses_no_rows() {
     let disk = SmallDisk::new(128);
     let mut node = node_on(&disk);
     run_on(&disk, &mut node);
@@ -329,7 +329,7 @@ fn wide_table(number: usize) -> String {
 
 #[tokio::test]
 #[ignore = "second suite: needs a mount namespace"]
-async fn a_meta_leader_on_a_full_disk_refuses_what_is_new_and_keeps_the_rest_going() {
+async fn meta_leader_on_full_disk_rejects_only_new_objects() {
     let disk = SmallDisk::new(64);
     let mut cluster = Cluster::start_first_on(&disk);
     let sql = cluster.connect().await;
@@ -346,7 +346,7 @@ async fn a_meta_leader_on_a_full_disk_refuses_what_is_new_and_keeps_the_rest_goi
         sql.run(&format!("INSERT INTO t VALUES ({v})")).await;
         assert_eq!(sql.one("SELECT count(*) FROM t").await, v.to_string());
     }
-    // What gives space back is taken.
+    // Commands that free space are accepted.
     sql.run("DROP TABLE wide0").await;
     // Nodes may come back, too.
     cluster.data[0].restart();
@@ -420,7 +420,7 @@ async fn a_follower_whose_disk_is_full_waits_and_catches_up_with_space() {
     cluster.wait_voters(3);
     let sql = cluster.connect().await;
     disk.fill();
-    // More than it has put by.
+    // More than its reserve.
     for number in 0..80 {
         sql.run(&wide_table(number)).await;
     }
@@ -452,7 +452,7 @@ async fn a_follower_whose_disk_is_full_waits_and_catches_up_with_space() {
 }
 
 #[test]
-fn a_folder_that_is_a_file_is_told() {
+fn file_as_data_directory_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("data");
     std::fs::write(&file, "x").unwrap();

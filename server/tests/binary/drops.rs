@@ -1,4 +1,4 @@
-//! Tables that go while others use them: no other table suffers, and nobody reads a part of what was there.
+//! Tables that are dropped while in use: no other table suffers, and nobody gets a partial result.
 
 use crate::common::{Cluster, Node};
 
@@ -21,7 +21,7 @@ async fn a_table_outlives_a_chunk_that_shared_its_transaction() {
 }
 
 #[tokio::test]
-async fn what_a_lost_gateway_left_open_is_settled_by_the_data_nodes() {
+async fn data_nodes_resolve_intents_of_lost_gateway() {
     let mut cluster = Cluster::start(3, 2);
     // Of two voters none can be lost.
     cluster.wait_voters(3);
@@ -40,7 +40,7 @@ async fn what_a_lost_gateway_left_open_is_settled_by_the_data_nodes() {
 }
 
 #[tokio::test]
-async fn one_snapshot_has_no_successor_of_a_table() {
+async fn snapshot_does_not_see_recreated_table() {
     let node = Node::start();
     let (reader, other) = (node.connect().await, node.connect().await);
     other.run("CREATE TABLE t (v int); INSERT INTO t VALUES (1), (2), (3)").await;
@@ -52,7 +52,7 @@ async fn one_snapshot_has_no_successor_of_a_table() {
 }
 
 #[tokio::test]
-async fn a_chunk_whose_folder_is_lost_is_damage_and_no_empty_table() {
+async fn lost_chunk_directory_is_reported_as_damage() {
     // One shard, so that the rows of one table move on the log that holds the other's.
     let mut node = Node::start_with(&["--shards", "1", "--set", "data.wal_file=4MiB", "--set", "data.memtable=16MiB"]);
     let sql = node.connect().await;
@@ -65,7 +65,7 @@ async fn a_chunk_whose_folder_is_lost_is_damage_and_no_empty_table() {
     sql.run("CREATE TABLE filler (v text)").await;
     let shard = node.folder().join("data/shard-0");
     let (folder, first_log) = (shard.join("chunks/1"), shard.join("wal/0000000000000001.wal"));
-    // Until the log holds nothing of the table any more. Equal texts would take no room in it.
+    // Until the log holds nothing of the table any more. Equal strings would take no room in it.
     while !folder.join("MANIFEST").exists() || first_log.exists() {
         sql.run("INSERT INTO filler SELECT repeat('x', 1000) || n FROM generate_series(1, 4000) n").await;
     }
@@ -91,7 +91,7 @@ async fn one_snapshot_notices_dropped_chunks() {
 }
 
 #[tokio::test]
-async fn a_shard_whose_log_is_lost_is_damage_and_no_empty_table() {
+async fn lost_wal_is_reported_as_damage() {
     let mut node = Node::start_with(&["--shards", "1"]);
     node.connect().await.run("CREATE TABLE t (v int); INSERT INTO t VALUES (1)").await;
     assert_eq!(node.stop(), Some(0));

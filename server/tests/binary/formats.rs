@@ -1,4 +1,4 @@
-//! Formats that a client chooses: DateStyle, the encoding of its texts, and which lines of a file are taken.
+//! Formats that a client chooses: DateStyle, the encoding of its strings, and which lines of a file are taken.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -11,7 +11,7 @@ async fn check(sql: &Sql, cases: &[(&str, &str)]) {
     }
 }
 
-/// What psql prints of a script, as bytes.
+/// The output of psql for a script, as bytes.
 fn psql(node: &Node, encoding: &str, script: &[u8]) -> Vec<u8> {
     let mut child = Command::new("psql")
         .args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string(), "-U", "meridian", "-X", "-q", "-A", "-t"])
@@ -71,7 +71,7 @@ async fn only_rows_that_a_condition_holds_for_are_copied() {
 
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
-async fn texts_have_the_encoding_of_the_client() {
+async fn strings_use_client_encoding() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (a text)").await;

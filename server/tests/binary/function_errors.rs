@@ -1,5 +1,5 @@
-//! What functions and operators refuse, by PostgreSQL 15's SQLSTATE and message: of constants, of columns, and only for
-//! rows that a statement looks at; and that no statement makes more than the node has memory for.
+//! Errors of functions and operators, with PostgreSQL 15's SQLSTATE and message: for constants, for columns, and only
+//! for rows that a statement reads. Also, no statement builds values beyond the node's memory.
 
 use crate::common::{Node, Sql};
 
@@ -59,7 +59,7 @@ const NUMBERS: &[(&str, &str, &str)] = &[
     ("width_bucket(5, 10, 10, 5)", "2201G", "lower bound cannot equal upper bound"),
 ];
 
-/// Texts, bytes and patterns.
+/// Strings, bytes and patterns.
 const TEXTS: &[(&str, &str, &str)] = &[
     ("substring('abc' FROM 1 FOR -1)", "22011", SUBSTRING),
     ("substr('abc', 1, -1)", "22011", SUBSTRING),
@@ -109,7 +109,7 @@ const TIMES: &[(&str, &str, &str)] = &[
 ];
 
 #[tokio::test]
-async fn what_a_function_is_not_defined_for_has_postgresqls_sqlstate_and_words() {
+async fn domain_errors_match_postgresql() {
     let node = Node::start();
     let sql = node.connect().await;
     check(&sql, NUMBERS).await;
@@ -129,7 +129,7 @@ async fn samples(sql: &Sql) {
 }
 
 #[tokio::test]
-async fn columns_fail_as_constants_do_on_whatever_node_they_are_looked_at() {
+async fn columns_fail_like_constants_on_every_node() {
     let node = Node::start();
     let sql = node.connect().await;
     samples(&sql).await;
@@ -157,7 +157,7 @@ async fn columns_fail_as_constants_do_on_whatever_node_they_are_looked_at() {
 }
 
 #[tokio::test]
-async fn a_condition_that_excludes_a_row_keeps_what_follows_from_failing_on_it() {
+async fn excluded_rows_raise_no_errors() {
     let node = Node::start();
     let sql = node.connect().await;
     samples(&sql).await;
@@ -176,7 +176,7 @@ async fn a_condition_that_excludes_a_row_keeps_what_follows_from_failing_on_it()
         ("SELECT sum(CASE WHEN d <> 0 THEN i / d END) FROM s", "113"),
         ("SELECT sum(i / d) FROM s WHERE d <> 0", "113"),
     ] {
-        // A kept plan answers the second time.
+        // A cached plan answers the second time.
         for _ in 0..3 {
             assert_eq!(sql.one(query).await, expected, "{query}");
         }
@@ -211,7 +211,7 @@ fn peak_mib(process: u32) -> u64 {
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
-async fn a_short_statement_does_not_make_more_than_there_is_memory_for() {
+async fn huge_values_are_limited_by_memory() {
     const PEAK_MIB_MAX: u64 = 1024;
     let node = Node::start();
     let sql = node.connect().await;

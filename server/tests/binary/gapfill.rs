@@ -23,7 +23,7 @@ async fn create(sql: &Sql) {
 }
 
 async fn check(sql: &Sql, query: &str, expected: &[&str]) {
-    // Sent twice, since a plan may be kept from one time to the next.
+    // Sent twice, since the plan may be cached.
     for _ in 0..2 {
         assert_eq!(sql.rows(query).await, expected, "{query}");
     }

@@ -16,7 +16,7 @@ async fn chunks_dimensions_and_sizes() {
 }
 
 #[tokio::test]
-async fn further_dimensions_and_copies() {
+async fn further_dimensions_and_replicas() {
     run(include_str!("hypertables/dimensions.sql")).await;
 }
 

@@ -45,10 +45,10 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
     target.run("UPDATE kinds SET f = -0.31 WHERE id = 2").await;
     check(&run(""), 1, &["the check failed", "is -0.3 in the source and -0.31 in the target"]);
 
-    // January changes in a way that no sum shows, and April splits the last piece. February's 1392 rows stay.
+    // January changes in a way that no sum shows, and April splits the last range. February's 1392 rows stay.
     source.run("UPDATE readings SET remark = 'new' WHERE time = '2024-01-05'").await;
     source.run("INSERT INTO readings VALUES ('2024-04-01', 1, 0, '')").await;
-    check(&run(""), 1, &["readings | 4 | 4369 | 2977", "sums agree", "EXCLUDE USING btree", "refused statements: 1"]);
+    check(&run(""), 1, &["readings | 4 | 4369 | 2977", "sums agree", "EXCLUDE USING btree", "rejected statements: 1"]);
     let queries = [
         "SELECT * FROM readings ORDER BY 1, 2",
         "SELECT * FROM busiest",
@@ -125,7 +125,7 @@ async fn hypertables_come_with_their_settings_aggregates_and_policies() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
-async fn sources_that_would_hide_rows_are_refused() {
+async fn sources_that_would_hide_rows_are_rejected() {
     let postgres = Postgres::start();
     let source = postgres.connect().await;
     source.run(include_str!("import/timescaledb.sql")).await;
@@ -143,7 +143,7 @@ async fn sources_that_would_hide_rows_are_refused() {
         (&version("2.99.0"), "pass --trust-version 2.99.0"),
     ] {
         source.run(change).await;
-        check(&plan(""), 1, &["the source is refused", reason]);
+        check(&plan(""), 1, &["the source is rejected", reason]);
     }
     check(&plan("--trust-version 2.99.0"), 1, &["timescaledb.restoring is on"]);
 }

@@ -119,7 +119,7 @@ async fn chunk_skipping_is_part_of_its_transaction() {
 }
 
 #[tokio::test]
-async fn equal_values_in_other_spellings_are_found_and_refused() {
+async fn equal_values_in_other_spellings_are_found_and_rejected() {
     let cases = [
         ("numeric", "1.50", "1.5000"),
         ("numeric", "-100", "-100.0"),

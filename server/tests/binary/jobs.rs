@@ -225,7 +225,7 @@ async fn a_policy_is_part_of_the_transaction_that_creates_its_table() {
 }
 
 #[tokio::test]
-async fn a_job_that_fails_is_told_and_gives_up_after_its_retries() {
+async fn failing_job_is_reported_and_stops_after_retries() {
     let node = Node::start();
     let sql = node.connect().await;
     create(&sql, "m", 4).await;

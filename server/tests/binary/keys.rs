@@ -20,7 +20,7 @@ async fn readings(sql: &Sql) {
 }
 
 #[tokio::test]
-async fn violations_are_refused_with_the_constraints_name() {
+async fn violations_are_rejected_with_the_constraints_name() {
     let node = Node::start();
     let sql = node.connect().await;
     devices(&sql).await;
@@ -50,7 +50,7 @@ async fn violations_are_refused_with_the_constraints_name() {
 }
 
 #[tokio::test]
-async fn rows_whose_key_is_there_change_it_or_are_left_out() {
+async fn on_conflict_updates_or_skips_rows() {
     let node = Node::start();
     let sql = node.connect().await;
     devices(&sql).await;
@@ -80,7 +80,7 @@ async fn rows_whose_key_is_there_change_it_or_are_left_out() {
 }
 
 #[tokio::test]
-async fn of_many_that_write_one_key_each_is_heard_once() {
+async fn concurrent_writes_of_one_key_apply_once_each() {
     let cluster = Cluster::start(1, 3);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE c (id int PRIMARY KEY, n int NOT NULL)").await;
@@ -96,7 +96,7 @@ async fn of_many_that_write_one_key_each_is_heard_once() {
 }
 
 #[tokio::test]
-async fn who_meets_a_locked_row_waits_and_a_ring_of_waits_is_broken() {
+async fn row_locks_block_and_deadlocks_are_broken() {
     let node = Node::start();
     let (one, two) = (node.connect().await, Arc::new(node.connect().await));
     one.run("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0), (2, 0)").await;
@@ -138,7 +138,7 @@ async fn a_queue_hands_each_job_to_one_client() {
 }
 
 #[tokio::test]
-async fn a_key_is_held_over_a_crash() {
+async fn unique_key_survives_crash() {
     let mut node = Node::start();
     let sql = node.connect().await;
     devices(&sql).await;

@@ -1,5 +1,5 @@
-//! Queries that leaves of their own answer: the same rows as the plain scan gives, from segments, from fresh rows and
-//! from both, and EXPLAIN says which leaf it was.
+//! Queries with special scan strategies. They give the plain scan's rows from segments, from fresh rows and from both,
+//! and EXPLAIN names the strategy.
 
 // covers function: time_bucket, first, last
 
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Cluster, Node, PATIENCE, Sql};
 
-/// Each with the leaf that it is planned with.
+/// Queries, each with its expected scan strategy.
 const QUERIES: &[(&str, &str)] = &[
     ("SELECT count(*) FROM m", "Metadata Aggregate"),
     ("SELECT count(*), count(note), min(time), max(time), min(n), max(n) FROM m", "Metadata Aggregate"),
@@ -253,7 +253,7 @@ async fn check_all(sql: &Sql) {
                 && ["Metadata Aggregate", "Bucket Scan", "First Rows"].iter().all(|name| !plain.contains(name)),
             "{query}:\n{plain}"
         );
-        // Twice: from the file, then from what was kept of it.
+        // Twice: from the file, then from the cache.
         for _ in 0..2 {
             assert_eq!(sql.rows(query).await, expected, "{query}\n{plan}");
         }
@@ -275,7 +275,7 @@ fn segments(folder: &Path) -> Vec<PathBuf> {
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
-async fn leaves_give_the_rows_of_the_plain_scan_over_segments_and_fresh_rows() {
+async fn scan_strategies_match_plain_scan() {
     let node = Node::start_with(&["--shards", "2", "--set", "data.memtable=1MiB"]);
     let sql = node.connect().await;
     create(&sql).await;
@@ -321,7 +321,7 @@ async fn leaves_give_the_rows_of_the_plain_scan_over_segments_and_fresh_rows() {
 }
 
 #[tokio::test]
-async fn first_rows_of_more_keys_than_memory_holds_go_on_on_disk() {
+async fn first_rows_of_many_keys_spill() {
     let node = Node::start_with(&["--shards", "2", "--set", "sql.memory=48MiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz NOT NULL, id bigint, n bigint, note text)").await;
@@ -369,7 +369,7 @@ async fn a_limit_on_sorted_rows_reads_little() {
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
-async fn leaves_work_on_several_data_nodes() {
+async fn scan_strategies_work_on_several_data_nodes() {
     let cluster = Cluster::start(1, 3);
     let sql = cluster.connect().await;
     create(&sql).await;
@@ -378,7 +378,7 @@ async fn leaves_work_on_several_data_nodes() {
     assert_eq!(sql.one("SELECT count(*) FROM m").await, "60000");
 }
 
-/// Sums that pass what a numeric holds on their way, and averages whose sums do not come back.
+/// Sums whose intermediate values overflow a numeric, and averages whose sums do.
 #[tokio::test]
 async fn sums_of_great_numerics_are_those_of_the_plain_scan() {
     let node = Node::start_with(&["--shards", "2"]);

@@ -1,5 +1,5 @@
 //! A node at the limits of its memory: more clients than it can serve write and scan at once, with small budgets. Its
-//! memory stays below what the budgets add up to and does not grow with time; clients wait and are then refused with a
+//! memory stays below what the budgets add up to and does not grow with time; clients wait and are then rejected with a
 //! hint; and everything that was acknowledged is there afterwards, once and whole.
 
 use std::collections::BTreeMap;
@@ -26,17 +26,17 @@ const BUDGETS: [(&str, u64, u64); 5] = [
     ("data.page_cache", 16 * MIB, 1),
     ("sql.memory", 48 * MIB, 1),
 ];
-/// Refusals are to come soon, not after the five seconds that clients have by default.
+/// Rejections are to come soon, not after the five seconds that clients have by default.
 const MEMORY_WAIT: &str = "data.memory_wait=1s";
-/// What cannot be configured: two log files and a batch on their way to the disk, footers, caches, registered buffers.
+/// Fixed memory: two WAL files and a batch on their way to the disk, footers, caches, registered buffers.
 const FIXED_BYTES: u64 = 64 * MIB;
-/// What a connection may hold without asking: buffers, a plan, an INSERT; of a COPY, blocks and batches in each stage.
+/// Unaccounted memory of a connection: buffers, a plan, an INSERT; of a COPY, blocks and batches in each stage.
 const CONNECTION_BYTES: u64 = MIB / 4;
 const COPY_BYTES: u64 = 12 * MIB;
 /// Memory that a longer load may add while its caches fill. It is far less than the load writes.
 const GROWTH_BYTES: u64 = 64 * MIB;
 
-/// The gateway commits these in groups, so timing decides whether the shard also refuses some with 53300.
+/// The gateway commits these in groups, so timing decides whether the shard also rejects some with 53300.
 const WRITERS: u64 = 280;
 const COPIERS: u64 = 8;
 const SCANNERS: usize = 8;
@@ -46,12 +46,12 @@ const ROWS_OF_COPY: u64 = 20_000;
 /// Parts of the load, and how long each is. In all but the last one the node warms up: caches fill when they find room.
 const ROUNDS: usize = 4;
 const LOAD: Duration = Duration::from_secs(5);
-/// Before the next statement of a client that was refused.
+/// Pause before a client's next statement after a rejection.
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "second suite: a long run"]
-async fn a_node_at_its_limits_refuses_and_neither_grows_nor_forgets() {
+async fn overloaded_node_sheds_load_without_growth_or_loss() {
     let node = start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE load (time timestamptz NOT NULL, device text, statement bigint, row bigint, filler text)")
@@ -94,7 +94,7 @@ fn start() -> Node {
     Node::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// What the clients were told.
+/// The outcomes that the clients saw.
 #[derive(Default)]
 struct Seen {
     /// Statements, with their numbers of rows.
@@ -113,7 +113,7 @@ impl Seen {
         self.scans += other.scans;
     }
 
-    /// Every refusal says by class 53 that nothing happened, and what to do about it.
+    /// Every rejection says by class 53 that nothing happened, and what to do about it.
     fn note_refusal(&mut self, error: &tokio_postgres::Error) {
         let refusal = error.as_db_error().filter(|db| db.code().code().starts_with("53"));
         let refusal = refusal.unwrap_or_else(|| panic!("not a refusal: {}", error_of(error)));

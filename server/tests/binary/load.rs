@@ -53,7 +53,7 @@ async fn files_as_people_save_them_give_the_rows_of_a_clean_one() {
 }
 
 #[tokio::test]
-async fn no_value_changes_without_a_word() {
+async fn no_value_changes_silently() {
     let site = LoadSite::start().await;
     site.write(
         "t.csv",
@@ -174,7 +174,7 @@ async fn times_and_numbers_mean_what_their_writers_meant() {
 }
 
 #[tokio::test]
-async fn the_types_of_an_existing_table_change_no_value_without_a_word() {
+async fn existing_column_types_change_no_value_silently() {
     let site = LoadSite::start().await;
     site.sql.run("CREATE DOMAIN day AS date; CREATE DOMAIN workday AS day; CREATE DOMAIN price AS numeric(6, 2)").await;
     let columns = "d workday, p price, r real, t timestamptz(0), c time, g real GENERATED ALWAYS AS (r * 2) STORED";

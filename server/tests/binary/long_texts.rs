@@ -1,4 +1,4 @@
-//! Groups of long texts, more than memory holds: they go on on disk, in turns, within the budgets.
+//! Groups of long strings that exceed memory: they queue and spill to disk, within the budgets.
 
 use futures::future::join_all;
 
@@ -6,9 +6,9 @@ use crate::common::{Node, PATIENCE, Sql};
 
 const MIB: u64 = 1 << 20;
 const ROWS: u64 = 40_000;
-/// Of one text, about.
+/// Approximate size of one string.
 const TEXT_BYTES: u64 = 1600;
-/// Many times as many as have a turn at once.
+/// Many times as many clients as are admitted at once.
 const CLIENTS: usize = 16;
 /// Memory budget of the statements, and those of decoded and of computed columns on each of two shards.
 const BUDGETS: u64 = 32 * MIB + 2 * 2 * 16 * MIB;
@@ -44,7 +44,7 @@ async fn fill(sql: &Sql) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "second suite: a long run"]
-async fn many_clients_group_more_texts_than_memory_holds() {
+async fn many_clients_group_more_strings_than_memory_holds() {
     let mut node = node(&[]);
     fill(&node.connect().await).await;
     let text_bytes = TEXT_BYTES / 32 * 32 + 8;
@@ -62,7 +62,7 @@ async fn many_clients_group_more_texts_than_memory_holds() {
     let grown = node.memory_bytes("VmHWM").saturating_sub(before);
     assert!(grown <= BUDGETS + SLACK, "grew by {} MiB", grown / MIB);
 
-    // What is spilled is gone with its statement, and with the process.
+    // Spill files are removed with their statement, and with the process.
     let spilled = node.folder().join("sql");
     let files = || walk(&spilled);
     assert_eq!(files(), 0);
@@ -75,7 +75,7 @@ async fn many_clients_group_more_texts_than_memory_holds() {
     assert_eq!(node.connect().await.one(GROUPS).await, groups);
 }
 
-/// Files below a folder.
+/// Files below a directory.
 fn walk(folder: &std::path::Path) -> usize {
     let entries = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
     entries.map(|entry| if entry.path().is_dir() { walk(&entry.path()) } else { 1 }).sum()
@@ -96,7 +96,7 @@ async fn temporary_files_have_a_limit() {
 /// The first rows of a statement may come before it holds anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "second suite: a long run"]
-async fn a_turn_lasts_while_rows_are_read() {
+async fn admission_lasts_while_rows_are_read() {
     let node = node(&[]);
     fill(&node.connect().await).await;
     let ask = async || {
@@ -110,11 +110,11 @@ async fn a_turn_lasts_while_rows_are_read() {
 
 /// A statement whose client does not read on holds up nobody.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_turn_ends_when_nobody_reads() {
+async fn admission_ends_when_nobody_reads() {
     let node = node(&[]);
     let sql = node.connect().await;
     fill(&sql).await;
-    // More than there are turns.
+    // More than are admitted at once.
     let mut readers = Vec::new();
     for _ in 0..4 {
         readers.push(node.connect().await);
@@ -128,7 +128,7 @@ async fn a_turn_ends_when_nobody_reads() {
     }
     let answer = tokio::time::timeout(PATIENCE, sql.one(GROUPS)).await;
     assert_eq!(answer.unwrap(), format!("{ROWS} {ROWS}"));
-    // What they hold leaves something to small statements.
+    // These statements leave some memory for small ones.
     for question in
         ["SELECT device FROM m WHERE device < 'd1' ORDER BY device, time", "SELECT time FROM m ORDER BY time"]
     {

@@ -30,7 +30,7 @@ async fn state(sql: &Sql, statement: &str) -> String {
 }
 
 #[tokio::test]
-async fn locks_outlast_their_primary_until_the_decision() {
+async fn locks_survive_failover_until_commit() {
     let mut cluster = cluster_with_two_copies();
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE parent (id int PRIMARY KEY, v int)").await;

@@ -1,5 +1,5 @@
 //! Tests through the real binary: processes, sockets and files as a user has them. One test binary, so that it is
-//! linked once; each test starts its own nodes on ports and folders of its own.
+//! linked once; each test starts its own nodes on ports and directories of its own.
 
 mod as_of;
 mod cluster_recovery;

@@ -61,7 +61,7 @@ async fn jobs_keep_their_names_and_runs_across_a_restart() {
 }
 
 #[tokio::test]
-async fn missing_features_are_refused_with_a_reason() {
+async fn missing_features_are_rejected_with_a_reason() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz PRIMARY KEY, v int) WITH (tsdb.hypertable)").await;

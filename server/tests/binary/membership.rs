@@ -1,4 +1,4 @@
-//! Nodes that come and go.
+//! Nodes that join and leave the cluster.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ fn node_id(cluster: &Cluster, name: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn a_fourth_access_node_learns_and_serves() {
+async fn fourth_access_node_serves_as_learner() {
     let mut cluster = Cluster::start(3, 1);
     cluster.connect().await.run("CREATE TABLE t (v int)").await;
     cluster.add_access("an4", &[]);
@@ -76,7 +76,7 @@ async fn an_access_node_that_was_removed_ends_and_the_rest_goes_on() {
 }
 
 #[tokio::test]
-async fn an_access_node_that_missed_its_removal_hears_of_it_from_whoever_answers() {
+async fn access_node_learns_of_missed_removal_from_any_peer() {
     let mut cluster = Cluster::start(3, 0);
     cluster.add_access("an4", &[]);
     cluster.wait_ready();
@@ -86,7 +86,7 @@ async fn an_access_node_that_missed_its_removal_hears_of_it_from_whoever_answers
         let position = cluster.access.iter().position(|node| node.name() == name).unwrap();
         cluster.access[position].signal(Signal::SIGSTOP);
         remove(&cluster, name);
-        // Whom it took for the leader is gone, too.
+        // Its last known leader is gone, too.
         let leader = cluster.leader();
         cluster.access[leader].kill();
         cluster.access[position].signal(Signal::SIGCONT);
@@ -105,7 +105,7 @@ fn an_access_node_that_was_removed_while_it_was_down_does_not_start_again() {
     cluster.access[2].kill();
     let mut gone = cluster.access.remove(2);
     remove(&cluster, "an3");
-    // With a peer that it is told of, and with those whom its folder knows.
+    // With a peer from `--join`, and with the peers stored in its directory.
     let join = std::mem::take(&mut gone.spec_mut().join);
     for join in [join, Vec::new()] {
         gone.spec_mut().join = join;
@@ -119,7 +119,7 @@ fn an_access_node_that_was_removed_while_it_was_down_does_not_start_again() {
 }
 
 #[test]
-fn a_node_is_removed_by_name_or_id_and_a_wrong_one_is_told_with_a_suggestion() {
+fn node_remove_takes_name_or_id_and_suggests_names() {
     let mut cluster = Cluster::start(1, 2);
     let address = cluster.access[0].cluster_address();
     let remove = |node: &str| meridian(&["node", "remove", node, "--cluster", &address]);
@@ -184,7 +184,7 @@ async fn a_data_node_is_removed_only_when_it_is_empty() {
     assert_eq!(removed.code, Some(0), "{removed:?}");
     let names: Vec<_> = status(&cluster)["nodes"].as_array().unwrap().iter().map(|n| n["name"].clone()).collect();
     assert!(!names.contains(&"dn3".into()), "{names:?}");
-    // The process of a node that is no more has nothing to do.
+    // The process of a removed node has nothing to do.
     assert_eq!(cluster.data[2].wait_end().code(), Some(1));
     let log = cluster.data[2].log();
     assert!(log.trim_end().ends_with("was removed from the cluster"), "{log}");
@@ -213,7 +213,7 @@ async fn a_dead_data_node_is_shown_dead_and_live_again_when_it_is_back() {
 }
 
 #[tokio::test]
-async fn how_soon_a_silent_node_is_dead_can_be_configured() {
+async fn liveness_timeout_is_configurable() {
     let flags = ["--set", "cluster.heartbeat=100ms", "--set", "cluster.dead_after=8s"];
     let mut cluster = Cluster::start_with(1, 1, &flags);
     let state = |cluster: &Cluster| {
@@ -236,7 +236,7 @@ async fn how_soon_a_silent_node_is_dead_can_be_configured() {
 }
 
 #[test]
-fn a_folder_of_another_cluster_is_refused_and_untouched() {
+fn a_directory_of_another_cluster_is_rejected_and_untouched() {
     let mut cluster = Cluster::start(1, 2);
     let other = Cluster::start(1, 0);
     cluster.data.iter_mut().for_each(Node::kill);
@@ -257,7 +257,7 @@ fn a_folder_of_another_cluster_is_refused_and_untouched() {
     assert!(line.starts_with("meridian: ") && line.contains("cluster"), "{line}");
     assert_eq!(snapshot(&folder), before, "untouched");
 
-    // An access node's folder, likewise.
+    // An access node's directory, likewise.
     cluster.access[0].kill();
     let folder = cluster.access[0].folder().to_owned();
     let before = snapshot(&folder);
@@ -276,7 +276,7 @@ fn a_folder_of_another_cluster_is_refused_and_untouched() {
 }
 
 #[tokio::test]
-async fn a_folder_of_another_node_is_refused_and_untouched() {
+async fn a_directory_of_another_node_is_rejected_and_untouched() {
     let mut cluster = Cluster::start(3, 2);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
@@ -286,7 +286,7 @@ async fn a_folder_of_another_node_is_refused_and_untouched() {
 
     let join = vec![cluster.access[0].cluster_address()];
     let cases = [
-        // The folder of node, the role and name that it is started with, what the line must say.
+        // The node whose directory is used, the role and name at the start, and the expected error.
         (cluster.data[0].folder(), "data", "dn2", "belongs to node \"dn1\""),
         (cluster.data[1].folder(), "data", "dn9", "belongs to node \"dn2\""),
         (cluster.data[0].folder(), "access", "an3", "belongs to data node"),
@@ -304,7 +304,7 @@ async fn a_folder_of_another_node_is_refused_and_untouched() {
         assert_eq!(snapshot(folder), before, "untouched by {name}");
     }
 
-    // Whose folders they are, they serve as before.
+    // The directories still serve their own nodes.
     cluster.data.iter_mut().for_each(Node::run);
     cluster.access[2].run();
     cluster.wait_ready();

@@ -1,4 +1,4 @@
-//! Single statements that would outgrow a node: each works within the budget or is refused, and the node lives on.
+//! Single statements that would outgrow a node: each works within the budget or is rejected, and the node lives on.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio_postgres::NoTls;
 use crate::common::{Cluster, Node, Sql, error_of, sqlstate_of};
 
 const MIB: u64 = 1 << 20;
-/// What a node with `sql.memory=32MiB` may grow by. Uncounted, the statements here take several times as much.
+/// Allowed growth of a node with `sql.memory=32MiB`. Uncounted, the statements here take several times as much.
 const GROWTH_BYTES_MAX: u64 = 200 * MIB;
 
 /// A node with small budgets.
@@ -59,7 +59,7 @@ fn nested(levels: usize, inner: &str, around: impl Fn(&str) -> String) -> String
 #[ignore = "second suite: a long run"]
 async fn windows_hold_no_more_than_the_budget() {
     let small = Small::start().await;
-    // Without OFFSET, the texts would be computed after the window.
+    // Without OFFSET, the strings would be computed after the window.
     let over = |window: &str, rows: usize| {
         format!(
             "SELECT max(w + g + length(t)) FROM (SELECT {window} w, g, t FROM (SELECT g, lpad(g::text, 100) t \

@@ -32,7 +32,7 @@ async fn readers_see_ddl_and_rows_together() {
     let is_done = Cell::new(false);
     let writing = async {
         for number in 1..40 {
-            // No table is claimed for this one, so only the commit orders it.
+            // No table is fenced for this one, so only the commit orders it.
             let light = format!("UPDATE t SET v = {number}; CREATE OR REPLACE VIEW version AS SELECT {number} AS n");
             writer.run(&if number % 4 == 0 { migration(number) } else { light }).await;
         }
@@ -79,7 +79,7 @@ async fn a_table_whose_rows_were_all_replaced_is_purged_and_changed_again() {
 }
 
 #[tokio::test]
-async fn refused_ddl_takes_the_rows_with_it() {
+async fn rejected_ddl_rolls_back_rows() {
     let node = Node::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     table(&sql).await;

@@ -48,7 +48,7 @@ async fn results_of_numerics_have_postgresqls_digits_and_compare() {
 }
 
 #[tokio::test]
-async fn a_numeric_column_gives_back_what_was_written() {
+async fn numeric_column_round_trips() {
     let mut node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE w (id int, w numeric, p numeric(12,2))").await;

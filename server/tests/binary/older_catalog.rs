@@ -18,7 +18,7 @@ async fn first_row(sql: Sql) {
     sql.run("INSERT INTO m VALUES ('2024-01-01', 1)").await;
 }
 
-/// A copy of a folder, beside it.
+/// A copy of a directory, beside it.
 fn copy(folder: &Path) -> PathBuf {
     let target = folder.with_extension("copy");
     let mut command = Command::new("cp");
@@ -72,7 +72,7 @@ fn assert_ends(node: &mut Node, evidence: &str) {
     assert_refusal(&node.log(), evidence);
 }
 
-/// Swaps the older folder in, and starts the access node. The data node is left as it is.
+/// Swaps the older directory in, and starts the access node. The data node is left as it is.
 fn start_on(cluster: &mut Cluster, older: &Path) {
     cluster.access[0].kill();
     swap(cluster.access[0].folder(), older);
@@ -88,7 +88,7 @@ async fn assert_rows_come_back(cluster: &mut Cluster, newer: &Path) {
 }
 
 #[tokio::test]
-async fn a_copy_of_a_stopped_access_node_is_refused_at_every_start() {
+async fn a_copy_of_a_stopped_access_node_is_rejected_at_every_start() {
     let mut cluster = Cluster::start(1, 1);
     first_row(cluster.connect().await).await;
     cluster.kill_all();
@@ -105,7 +105,7 @@ async fn a_copy_of_a_stopped_access_node_is_refused_at_every_start() {
 }
 
 #[tokio::test]
-async fn a_copy_that_has_passed_the_version_is_refused_after_a_crash_behind_new_chunks() {
+async fn a_copy_that_has_passed_the_version_is_rejected_after_a_crash_behind_new_chunks() {
     let (mut cluster, older) = with_older_copy().await;
     cluster.data[0].kill();
     cluster.access[0].kill();
@@ -132,7 +132,7 @@ async fn a_running_data_node_ends_before_it_answers_under_an_older_catalog() {
 }
 
 #[tokio::test]
-async fn a_folder_that_has_noted_no_catalog_refuses_an_older_one_by_its_chunks() {
+async fn a_directory_that_has_noted_no_catalog_rejects_an_older_one_by_its_chunks() {
     let (mut cluster, older) = with_older_copy().await;
     cluster.data[0].kill();
     // Releases up to 56241bd wrote no such file.
@@ -156,7 +156,7 @@ async fn a_data_node_that_joined_after_the_copy_is_not_told_that_it_was_removed(
 }
 
 #[tokio::test]
-async fn a_process_with_both_roles_refuses_its_own_older_catalog() {
+async fn a_process_with_both_roles_rejects_its_own_older_catalog() {
     let mut node = Node::start_with(&["--shards", "1"]);
     first_row(node.connect().await).await;
     node.kill();

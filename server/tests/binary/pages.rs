@@ -13,7 +13,7 @@ const TUTORIAL: &str = "docs/start/tutorial.md";
 const TROUBLESHOOTING: &str = "docs/operating/troubleshooting.md";
 /// Their blocks need disasters between them. `backup_commands` causes these, and runs the blocks.
 const DISASTERS: [&str; 2] = ["docs/operating/backup.md", "docs/operating/archive.md"];
-/// Pages whose examples keep two copies.
+/// Pages whose examples keep two replicas.
 const ON_TWO_DATA_NODES: [&str; 2] = ["docs/concepts/schema.md", "docs/operating/operations.md"];
 
 struct Example<'a> {

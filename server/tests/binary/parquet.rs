@@ -14,7 +14,7 @@ use crate::common::{HttpFault, Node, S3Server, Sql, meridian, read_document, rep
 const EVERY_TYPE: &str = include_str!("parquet/every_type.sql");
 
 #[tokio::test]
-async fn every_type_comes_back_in_every_codec_and_format() {
+async fn every_type_round_trips_in_every_codec_and_format() {
     let (node, directory, url) = node_with_files();
     let sql = node.connect().await;
     sql.run(EVERY_TYPE).await;
@@ -151,7 +151,7 @@ async fn the_job_of_the_manual_exports_what_it_drops() {
 
 #[tokio::test]
 #[ignore = "second suite: needs an S3 server"]
-async fn s3_takes_and_gives_files_of_several_parts() {
+async fn s3_reads_and_writes_multipart_files() {
     let server = S3Server::start().await;
     let node = Node::start_with(&[&server.config_flag(), "--set=files.urls=s3://bucket/lake"]);
     let sql = node.connect().await;

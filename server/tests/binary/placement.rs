@@ -1,4 +1,4 @@
-//! Where copies lie: the functions and commands for data nodes, repair, balancing and draining.
+//! Replica placement: the functions and commands for data nodes, repair, balancing and draining.
 // covers function: add_data_node, alter_data_node, delete_data_node, attach_data_node, detach_data_node
 // covers function: set_replication_factor, block_new_chunks, allow_new_chunks
 // covers function: move_chunk, copy_chunk, cleanup_copy_chunk_operation
@@ -72,7 +72,7 @@ async fn all_shards_of_two_nodes_get_chunks_from_the_first_row() {
 }
 
 #[tokio::test]
-async fn bad_requests_are_refused_and_change_nothing() {
+async fn bad_requests_are_rejected_and_change_nothing() {
     let cluster = Cluster::start(1, 2);
     let sql = fill(&cluster, 1).await;
     sql.run("CREATE ROLE guest").await;
@@ -109,7 +109,7 @@ async fn bad_requests_are_refused_and_change_nothing() {
     }
     sql.run("BEGIN; SELECT set_replication_factor('m', 2); ROLLBACK").await;
     assert!(command(&cluster, "node drain an1").error_line().contains("is not a data node"));
-    assert!(command(&cluster, "cluster status").stdout.contains("no, the only copy of 5 of the chunks is on"));
+    assert!(command(&cluster, "cluster status").stdout.contains("no, the only replica of 5 of the chunks is on"));
     assert_eq!(sql.rows(placement).await, before);
 }
 
@@ -195,7 +195,7 @@ async fn a_new_node_fills_by_its_zone_and_a_drained_one_can_go() {
 }
 
 #[tokio::test]
-async fn lost_copies_are_made_again_and_a_wiped_node_takes_its_old_place() {
+async fn lost_replicas_are_repaired_and_wiped_node_rejoins() {
     let mut cluster = Cluster::start_with(1, 3, &["--repair-after", "1s"]);
     let sql = fill(&cluster, 2).await;
     settle(&sql).await;
@@ -219,7 +219,7 @@ async fn lost_copies_are_made_again_and_a_wiped_node_takes_its_old_place() {
 }
 
 #[tokio::test]
-async fn a_dead_node_keeps_its_last_copies_and_new_chunks_stay_on_the_nodes_of_their_table() {
+async fn dead_node_keeps_last_replicas_and_new_chunks_stay_on_attached_nodes() {
     let mut cluster = Cluster::start(1, 3);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (time int NOT NULL, device int)").await;
@@ -234,7 +234,7 @@ async fn a_dead_node_keeps_its_last_copies_and_new_chunks_stay_on_the_nodes_of_t
 }
 
 #[tokio::test]
-async fn a_rotten_last_copy_is_reported_and_can_be_dropped() {
+async fn corrupt_last_replica_is_reported_and_droppable() {
     let mut cluster = Cluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (time int NOT NULL, v int)").await;
@@ -250,7 +250,7 @@ async fn a_rotten_last_copy_is_reported_and_can_be_dropped() {
     assert_eq!(sql.one("SELECT table_name, node_name FROM meridian_information.damage").await, "t|dn1");
     assert!(command(&cluster, "node drain dn1").stderr.contains("damaged chunks cannot move: 1"));
     assert_eq!(sql.one("SELECT reason, state FROM meridian_information.moves").await, "drain|blocked");
-    assert!(command(&cluster, "cluster status").stdout.contains("damaged  1 of the copies"));
+    assert!(command(&cluster, "cluster status").stdout.contains("damaged  1 of the replicas"));
     assert!(cluster.access[0].get("/metrics").unwrap().1.contains("meridian_copies_damaged 1"));
 
     sql.run(&format!("DROP TABLE {chunk}")).await;

@@ -1,5 +1,5 @@
-//! Plans that are kept from one statement to the next: EXPLAIN and the metrics tell of them, and no statement is
-//! answered by one that its session, its transaction or a change of its tables made another.
+//! The plan cache. EXPLAIN and the metrics report it. No statement uses a cached plan that its session, its transaction
+//! or a change of its tables has invalidated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ async fn answer(sql: &Sql, query: &str) -> Result<Vec<String>, String> {
 
 async fn compare_all(kept: &Sql, planned: &Sql) {
     for (pattern, constants) in PATTERNS {
-        // Each at least three times: seen, kept, used.
+        // Each at least three times: seen, cached, used.
         for constant in constants.iter().chain(*constants).chain(*constants) {
             let query = pattern.replace("{}", constant);
             assert_eq!(answer(kept, &query).await, answer(planned, &query).await, "{query}");
@@ -120,7 +120,7 @@ async fn compare_all(kept: &Sql, planned: &Sql) {
 }
 
 #[tokio::test]
-async fn a_query_with_a_semicolon_is_read_again_when_another_plan_is_kept() {
+async fn query_with_semicolon_is_reparsed_for_another_cached_plan() {
     let node = Node::start();
     let sql = node.connect().await;
     fill(&sql).await;
@@ -132,7 +132,7 @@ async fn a_query_with_a_semicolon_is_read_again_when_another_plan_is_kept() {
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
-async fn kept_plans_answer_as_new_ones_do() {
+async fn cached_plans_match_fresh_plans() {
     let cluster = Cluster::start(1, 2);
     let (kept, planned) = (cluster.connect().await, cluster.connect().await);
     fill(&kept).await;
@@ -160,7 +160,7 @@ async fn kept_plans_answer_as_new_ones_do() {
 }
 
 #[tokio::test]
-async fn explain_and_metrics_tell_of_kept_plans() {
+async fn explain_and_metrics_report_cached_plans() {
     let node = Node::start();
     let sql = node.connect().await;
     fill(&sql).await;
@@ -189,7 +189,7 @@ async fn explain_and_metrics_tell_of_kept_plans() {
 }
 
 #[tokio::test]
-async fn clocks_and_chance_are_those_of_each_statement() {
+async fn time_and_random_values_are_not_cached() {
     let node = Node::start();
     let sql = node.connect().await;
     fill(&sql).await;
@@ -308,7 +308,7 @@ async fn a_change_of_a_table_is_never_answered_by_an_old_plan() {
 }
 
 #[tokio::test]
-async fn prepared_statements_use_kept_plans() {
+async fn prepared_statements_use_cached_plans() {
     let node = Node::start();
     let sql = node.connect().await;
     fill(&sql).await;
@@ -366,7 +366,7 @@ const CHANGES: &[(&str, &[&str])] = &[
 ];
 
 #[tokio::test]
-async fn changes_with_kept_plans_do_what_they_do_without() {
+async fn cached_dml_plans_match_fresh_plans() {
     let nodes = [Node::start(), Node::start()];
     let (kept, plain) = (nodes[0].connect().await, nodes[1].connect().await);
     plain.run("SET meridian.enable_plan_cache = off").await;

@@ -65,7 +65,7 @@ async fn an_update_of_one_row_keeps_little_memory() {
 }
 
 #[tokio::test]
-async fn changes_that_outgrow_their_memory_are_refused_and_change_nothing() {
+async fn changes_that_outgrow_their_memory_are_rejected_and_change_nothing() {
     let node = Node::start_with(&["--set", "data.deletion_memory=64KiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE u (id int, n int); INSERT INTO u SELECT generate_series(1, 5000), 0").await;

@@ -18,7 +18,7 @@ const ROWS: &str = "
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
-async fn each_statement_goes_its_way_and_leaves_postgresqls_rows() {
+async fn dml_runs_on_expected_node_and_matches_postgresql() {
     let (cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
     let twins = Twins { ours: cluster.connect().await, theirs: postgres.connect().await };
     tokio::join!(twins.ours.run(SCHEMA), twins.theirs.run(SCHEMA));

@@ -22,7 +22,7 @@ async fn fill(sql: &Sql) {
 }
 
 #[tokio::test]
-async fn queries_give_the_right_rows_whatever_runs_where() {
+async fn queries_are_right_wherever_they_run() {
     let cluster = Cluster::start(1, 3);
     let sql = cluster.connect().await;
     fill(&sql).await;
@@ -85,7 +85,7 @@ async fn explain_says_what_runs_where() {
 }
 
 #[tokio::test]
-async fn a_hypertable_is_created_in_every_way_its_users_know() {
+async fn all_forms_of_hypertable_creation_work() {
     let node = Node::start();
     let sql = node.connect().await;
     for (number, call) in [
@@ -126,7 +126,7 @@ async fn settings_are_set_shown_and_reset() {
 }
 
 #[tokio::test]
-async fn cancel_and_statement_timeout_stop_what_runs() {
+async fn cancel_and_timeout_stop_running_statements() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE numbers (x bigint); INSERT INTO numbers SELECT * FROM generate_series(1, 200000)").await;

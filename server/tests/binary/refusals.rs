@@ -1,4 +1,4 @@
-//! Refused statements and their SQLSTATEs. A refusal affects no other client.
+//! Rejected statements and their SQLSTATEs. A rejection affects no other client.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -46,7 +46,7 @@ async fn mistakes_have_the_sqlstate_that_postgresql_gives() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_protocol_hurt_nobody() {
+async fn garbage_on_sql_port_is_harmless() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
@@ -94,7 +94,7 @@ async fn bytes_that_are_no_protocol_hurt_nobody() {
 }
 
 #[test]
-fn bytes_that_are_no_protocol_on_the_other_ports_hurt_nobody() {
+fn garbage_on_other_ports_is_harmless() {
     let mut node = Node::start();
     for address in [node.cluster_address(), node.admin_address()] {
         for bytes in [&b""[..], &[0xff; 4096], &[0; 4096], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\xff\xff\xff\xff\xff"] {

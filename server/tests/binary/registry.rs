@@ -92,7 +92,7 @@ fn names_in(tables: &[&str]) -> BTreeSet<String> {
 }
 
 /// The first call of a signature that is answered otherwise. The calls that PostgreSQL answers are the rows of one
-/// query. Of those that it refuses, one for each SQLSTATE is tried.
+/// query. Of those that it rejects, one for each SQLSTATE is tried.
 async fn difference(ours: &Sql, theirs: &Sql, name: &str, types: &[(&str, &[&str])]) -> Option<String> {
     let (mut answered, mut refused) = (Vec::new(), BTreeMap::new());
     for row in rows_of(types) {

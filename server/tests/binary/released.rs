@@ -1,4 +1,4 @@
-//! Data folders that released versions wrote (`tests/released/`) open whole.
+//! Data directories that released versions wrote (`tests/released/`) open whole.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ fn unpack(archive: &Path) -> TempDir {
     folder
 }
 
-/// A node that runs on a copy of the archive's folder `data`, with its tier and its backups if it has any.
+/// A node that runs on a copy of the archive's directory `data`, with its tier and its backups if it has any.
 fn open(archive: &Path) -> (TempDir, Node) {
     let folder = unpack(archive);
     let (name, data) = (String::new(), folder.path().join("data"));

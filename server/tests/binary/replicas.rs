@@ -24,7 +24,7 @@ pub async fn primary_of(cluster: &Cluster, sql: &Sql, table: &str) -> usize {
     cluster.data.iter().position(|node| node.name() == name).unwrap()
 }
 
-/// Gives one chunk of a primary another backup, so that a failover spreads the chunks of one scan over two nodes.
+/// Gives one chunk of a primary another replica, so that a failover spreads the chunks of one scan over two nodes.
 async fn move_one_backup(sql: &Sql, table: &str, primary: &str) {
     let led = format!("table_name = '{table}' AND primary_node = '{primary}'");
     for row in
@@ -39,7 +39,7 @@ async fn move_one_backup(sql: &Sql, table: &str, primary: &str) {
     }
 }
 
-/// Stages ten rows in the chunks of `still`.
+/// Writes ten rows as intents to the chunks of `still`.
 async fn insert_everywhere(sql: &Sql) {
     for device in 0..10 {
         sql.run(&format!("INSERT INTO still VALUES ('1970-01-01 01:00Z', {device}, 0)")).await;
@@ -106,7 +106,7 @@ async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
     check_rows(&sql, &outcomes).await;
     assert_eq!(sql.one("SELECT v FROM keyed").await, "1");
 
-    // Dropped chunks pass on their decisions after a restart, too, and then leave all their nodes.
+    // Dropped chunks pass on their commit records after a restart, too, and then leave all their nodes.
     sql.run("DROP TABLE load, still, keyed").await;
     cluster.data[killed].restart();
     for node in &cluster.data {
@@ -117,7 +117,7 @@ async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
 }
 
 #[tokio::test]
-async fn rotten_and_old_replicas_are_replaced() {
+async fn corrupt_and_stale_replicas_are_replaced() {
     let mut cluster = Cluster::start_with(1, 2, &FLAGS);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, v int); SELECT create_hypertable('t', 'time')").await;
@@ -145,7 +145,7 @@ async fn rotten_and_old_replicas_are_replaced() {
     until("the scrub finds the damage", || other.log().contains(replaced)).await;
     until_whole(&sql).await;
 
-    // A copy of a running node's folder has the newest incarnation, so only the other replica can tell that it is old.
+    // A copy of a running node's directory has the newest incarnation, so only the other replica can tell its age.
     let primary = primary_of(&cluster, &sql, "t").await;
     let old = snapshot(cluster.data[primary].folder());
     for v in 1001..=1005 {
@@ -185,7 +185,7 @@ async fn a_primary_that_is_replaced_before_it_opens_a_new_chunk_gets_a_copy() {
     let (cluster, meta, _proxies) = start_behind_proxies(folder.path());
     let sql = cluster.connect().await;
     create_on(&sql, "t", &["dn1", "dn2"]).await;
-    // The node hears of the new chunk, but gets the timestamp for its office only after the failover.
+    // The node hears of the new chunk, but gets the timestamp for its promotion only after the failover.
     meta.make_mute(cluster.data[primary_of(&cluster, &sql, "t").await].process_id());
     sql.run("INSERT INTO t VALUES ('2000-01-08', 2), ('2000-01-15', 3)").await;
     meta.hear();
@@ -194,7 +194,7 @@ async fn a_primary_that_is_replaced_before_it_opens_a_new_chunk_gets_a_copy() {
 }
 
 #[tokio::test]
-async fn a_primary_that_hears_nobody_is_replaced_by_its_backup() {
+async fn primary_that_receives_nothing_fails_over() {
     let folder = tempfile::tempdir().unwrap();
     let (cluster, meta, proxies) = start_behind_proxies(folder.path());
     let sql = cluster.connect().await;
@@ -209,7 +209,7 @@ async fn a_primary_that_hears_nobody_is_replaced_by_its_backup() {
 }
 
 #[tokio::test]
-async fn a_primary_that_takes_no_connections_is_replaced_by_its_backup() {
+async fn primary_that_accepts_no_connections_fails_over() {
     let mut cluster = Cluster::start_with(1, 2, &FLAGS);
     let sql = cluster.connect().await;
     create_on(&sql, "t", &["dn1", "dn2"]).await;
@@ -258,7 +258,7 @@ async fn a_leader_that_stood_still_counts_only_dead_nodes_as_dead() {
 }
 
 #[tokio::test]
-async fn a_table_with_replicas_outlives_a_holder_without_them() {
+async fn replicated_table_survives_loss_of_unreplicated_record_chunk() {
     let mut cluster = Cluster::start_with(1, 4, &FLAGS);
     let (committed, failed, reader) = (cluster.connect().await, cluster.connect().await, cluster.connect().await);
     create_on(&reader, "t", &["dn1", "dn2"]).await;

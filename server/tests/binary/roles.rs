@@ -6,7 +6,7 @@ use tokio_postgres::Config;
 
 use crate::common::{Node, Output, Postgres, Sql, assert_refused, run, sqlstate_of};
 
-/// Statements as one role after the other. What each comes to must be what PostgreSQL says.
+/// Statements under one role after another. Each result must equal PostgreSQL's.
 const SCENARIO: &[&str] = &[
     "CREATE ROLE app LOGIN",
     "CREATE ROLE staff NOLOGIN",

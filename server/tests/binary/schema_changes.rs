@@ -8,7 +8,7 @@ async fn table(sql: &Sql) {
 }
 
 #[tokio::test]
-async fn columns_come_go_and_change_their_type_with_their_rows() {
+async fn columns_are_added_dropped_and_retyped() {
     let mut node = Node::start();
     let sql = node.connect().await;
     table(&sql).await;
@@ -38,7 +38,7 @@ async fn columns_come_go_and_change_their_type_with_their_rows() {
 }
 
 #[tokio::test]
-async fn what_a_savepoint_saw_come_goes_with_it() {
+async fn rollback_to_savepoint_undoes_later_changes() {
     let node = Node::start();
     let sql = node.connect().await;
     table(&sql).await;

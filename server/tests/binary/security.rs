@@ -82,7 +82,7 @@ fn damaged_logins_let_nobody_in() {
 }
 
 #[tokio::test]
-async fn weak_verifiers_are_refused() {
+async fn weak_verifiers_are_rejected() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("SET scram_iterations = 5000; CREATE USER app PASSWORD 'x'").await;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::common::{Node, NodeSpec, PATIENCE, RawClient, Sql, error_of, meridian, sqlstate_of};
 
 #[tokio::test]
-async fn before_there_is_a_cluster_a_client_hears_what_it_waits_for() {
+async fn early_client_learns_why_node_waits() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = Node::new(NodeSpec {
         role: "access",
@@ -64,7 +64,7 @@ async fn an_idle_transaction_is_ended_and_its_rows_are_gone() {
 }
 
 #[tokio::test]
-async fn an_idle_session_hears_why_it_is_ended() {
+async fn idle_session_gets_termination_reason() {
     let node = Node::start();
     let mut client = RawClient::connect(node.sql_port());
     for (settings, sqlstate, text) in [

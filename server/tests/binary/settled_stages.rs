@@ -1,4 +1,4 @@
-//! Reads among many two-phase commits, whose holders forget them while the reads still ask (R12).
+//! Reads among many two-phase commits, whose commit records are removed while the reads still ask (R12).
 
 use futures::future::join_all;
 

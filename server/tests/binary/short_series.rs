@@ -20,9 +20,9 @@ async fn only_long_series_are_grouped_and_joined_one_by_one() {
         ))
         .await;
     }
-    // A survey at this snapshot would find no keys, and so take the series for long.
+    // An analyze at this snapshot would find no keys, and so take the series for long.
     old.run("SELECT id, max(v) FROM items GROUP BY 1").await;
-    // With costs, EXPLAIN would survey the tables itself.
+    // With costs, EXPLAIN would analyze the tables itself.
     let plan = async |query: &str| sql.rows(&format!("EXPLAIN (COSTS OFF) {query}")).await.join("\n");
     let deadline = Instant::now() + PATIENCE;
     while plan("SELECT id, sum(v) FROM items GROUP BY 1").await.contains("Bucket Scan") {

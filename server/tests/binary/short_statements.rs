@@ -19,7 +19,7 @@ async fn writers_of_one_row_are_served_in_the_order_of_their_arrival() {
     let waiting = "SELECT count(*) FROM pg_stat_activity \
         WHERE state = 'active' AND pid <> pg_backend_pid() AND query_start < now() - INTERVAL '30 ms'";
     let mut orders = Vec::new();
-    // A writer that a busy machine holds up loses its turn. By chance one round in 5,040 would be in order.
+    // A writer that a busy machine holds up loses its priority. By chance one round in 5,040 would be in order.
     while orders.len() < 50 && orders.last().is_none_or(|order| order != "0123456") {
         holder.run("BEGIN; UPDATE c SET log = '' WHERE id = 1").await;
         let write = async |(place, writer): (usize, &Sql)| {
@@ -40,7 +40,7 @@ async fn writers_of_one_row_are_served_in_the_order_of_their_arrival() {
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
-async fn contended_rows_lose_no_change_by_any_way() {
+async fn contended_rows_lose_no_updates() {
     let cluster = Cluster::start(1, 2);
     let sql = cluster.connect().await;
     counters(&sql).await;
@@ -115,7 +115,7 @@ async fn a_change_is_whole_or_missing_when_its_node_restarts_before_the_commit()
 }
 
 #[tokio::test]
-async fn statements_of_routines_and_queries_of_inserts_keep_their_plans() {
+async fn routine_statements_and_insert_queries_cache_plans() {
     let node = Node::start();
     let sql = node.connect().await;
     counters(&sql).await;

@@ -55,7 +55,7 @@ async fn a_leader_that_hears_nobody_is_replaced_while_statements_run() {
     cluster.assert_no_panic();
 }
 
-/// A client that goes on whatever it hears.
+/// A client that ignores errors and keeps writing.
 async fn write_until_told(port: u16) {
     let sql = Sql::connect(port).await;
     loop {

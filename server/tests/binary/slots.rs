@@ -91,7 +91,7 @@ async fn a_statement_over_many_slots_is_applied_whole_or_not_at_all() {
     sql.run("SELECT create_hypertable('m', 'time', 'device', 300, replication_factor => 2)").await;
     let insert = "INSERT INTO m SELECT 1, d, 1 FROM generate_series(1, 3000) d";
     sql.run(&format!("BEGIN; {insert}; SAVEPOINT s; {insert}; ROLLBACK TO s; COMMIT; BEGIN; {insert}; ROLLBACK")).await;
-    // The bundle for this node gets no answer, and its pieces are repeated at the other replicas.
+    // The bundle for this node gets no answer, and its write batches are retried at the other replicas.
     cluster.data[1].kill();
     sql.run(insert).await;
     assert_eq!(sql.one("SELECT count(*), count(DISTINCT device) FROM m").await, "6000|3000");

@@ -1,4 +1,4 @@
-//! Clients that do not read what they asked for: they wait alone.
+//! Clients that do not read their results block nobody else.
 
 use std::time::{Duration, Instant};
 
@@ -64,7 +64,7 @@ async fn a_large_order_by_over_many_shards_comes_to_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_number_of_unread_results_refuses_nobody() {
+async fn unread_results_cause_no_rejections() {
     let mut node = Node::start();
     let sql = node.connect().await;
     fill(&sql).await;
@@ -79,7 +79,7 @@ async fn any_number_of_unread_results_refuses_nobody() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "second suite: a long run"]
-async fn what_a_vanished_gateway_asked_for_is_given_up() {
+async fn scans_of_lost_gateway_are_canceled() {
     let proxy = Proxy::start();
     let advertised = format!("cluster.advertise={}", proxy.address());
     let mut cluster = Cluster::start(1, 0);

@@ -48,7 +48,7 @@ fn the_embedded_default_says_what_it_started_and_psql_connects() {
 }
 
 #[tokio::test]
-async fn what_was_written_is_there_after_sigterm_and_after_kill() {
+async fn rows_survive_sigterm_and_kill() {
     let mut node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE plain (id int NOT NULL, name text DEFAULT 'nobody')").await;
@@ -131,7 +131,7 @@ async fn every_access_node_serves_the_same_database() {
         let sql = node.connect().await;
         sql.run(&format!("INSERT INTO t VALUES ('2024-01-0{} 00:00Z', 'd{position}', {position})", position + 1)).await;
         for reader in &cluster.access {
-            // What was acknowledged anywhere is seen everywhere, at once.
+            // A write that any node has acknowledged is visible on all at once.
             let count = reader.connect().await.one("SELECT count(*) FROM t").await;
             assert_eq!(count, (position + 1).to_string());
         }

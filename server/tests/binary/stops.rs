@@ -10,7 +10,7 @@ use crate::replicas::{primary_of, until_whole};
 const NEVER_DEAD: &str = "--set=cluster.dead_after=60s";
 const TWO_COPIES: &str = "ALTER ROLE meridian SET timescaledb.hypertable_replication_factor_default = 2";
 
-/// A cluster with the table `accounts` in two copies, and the position of its primary.
+/// A cluster with the table `accounts` on two replicas, and the position of its primary.
 async fn with_accounts(flags: &[&str]) -> (Cluster, Sql, usize) {
     let cluster = Cluster::start_with(1, 2, flags);
     let sql = cluster.connect().await;
@@ -129,7 +129,7 @@ async fn a_transaction_that_outlasts_the_drain_time_fails_whole() {
 }
 
 #[tokio::test]
-async fn no_chunk_is_left_to_a_backup_that_has_died_unnoticed() {
+async fn handover_avoids_undetected_dead_replica() {
     let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD]).await;
     cluster.data[1 - primary].kill();
     assert_eq!(cluster.data[primary].stop(), Some(0));
@@ -140,7 +140,7 @@ async fn no_chunk_is_left_to_a_backup_that_has_died_unnoticed() {
 }
 
 #[tokio::test]
-async fn a_stopped_node_keeps_its_copies_ten_times_as_long() {
+async fn stopped_node_delays_repair_tenfold() {
     let (mut cluster, sql, primary) = with_accounts(&["--repair-after=500ms"]).await;
     cluster.add_data("dn3", &[]);
     cluster.wait_ready();

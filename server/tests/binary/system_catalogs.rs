@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use crate::common::{Node, Postgres, Sql};
 
-/// What PostgreSQL has and Meridian has not, and the other way round, as a diff.
+/// The differences between PostgreSQL's catalogs and Meridian's, as a diff.
 const DIFFERENCES: &str = include_str!("system_catalogs/differences.txt");
 
 /// Relations with their kinds, columns with their types; domains as what they are made of.
@@ -21,7 +21,7 @@ ORDER BY 1";
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
-async fn they_have_the_relations_and_columns_of_postgresql() {
+async fn relations_and_columns_match_postgresql() {
     let (node, postgres) = (Node::start(), Postgres::start());
     let ours = Sql::connect(node.sql_port()).await.rows(COLUMNS).await;
     let theirs = postgres.connect().await.rows(COLUMNS).await;
@@ -35,7 +35,7 @@ async fn they_have_the_relations_and_columns_of_postgresql() {
     assert!(theirs.len() > 2000 && differences == DIFFERENCES, "{differences}");
 }
 
-/// Built-in types are known to clients by heart, so all that is told of them must be PostgreSQL's.
+/// Clients hard-code the built-in types, so their descriptions must be PostgreSQL's.
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn types_are_described_as_in_postgresql() {

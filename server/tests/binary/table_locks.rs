@@ -144,7 +144,7 @@ async fn every_kind_of_writer_waits_for_a_new_trigger_and_fires_it() {
 }
 
 #[tokio::test]
-async fn ddl_and_writers_take_turns() {
+async fn ddl_and_writers_wait_for_each_other() {
     let cluster = Cluster::start(2, 1);
     let (here, there) = pair(&cluster).await;
     here.run(&format!("{LOGGER}; CREATE SCHEMA s")).await;

@@ -262,7 +262,7 @@ async fn compression_merges_old_commits_and_ends_their_snapshots() {
 }
 
 #[tokio::test]
-async fn a_group_by_starts_no_survey_of_tiered_chunks() {
+async fn group_by_does_not_analyze_tiered_chunks() {
     let tier = Tier::new(&[]);
     let node = Node::start_with(&tier.flags());
     let sql = node.connect().await;

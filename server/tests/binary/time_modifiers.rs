@@ -111,7 +111,7 @@ async fn clients_are_told_of_modifiers() {
 }
 
 #[tokio::test]
-async fn a_number_alone_counts_the_smallest_field_however_it_comes() {
+async fn bare_number_uses_smallest_interval_field() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE f (id int, a interval hour to minute, b interval day, c interval month DEFAULT '7')").await;

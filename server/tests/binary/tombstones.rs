@@ -4,7 +4,7 @@
 use crate::common::{Cluster, Node, until};
 
 #[tokio::test]
-async fn unchosen_copies_outlive_a_crash_and_the_purge() {
+async fn unchosen_duplicates_survive_crash_and_purge() {
     let mut node = Node::start_with(&["--set", "data.history=3s"]);
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (1), (2)").await;

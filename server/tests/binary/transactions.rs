@@ -41,7 +41,7 @@ async fn rolled_back_and_failed_transactions_leave_nothing() {
 }
 
 #[tokio::test]
-async fn a_connection_that_goes_away_takes_its_transaction_with_it() {
+async fn disconnect_rolls_back_transaction() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (v int)").await;

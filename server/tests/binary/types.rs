@@ -51,7 +51,7 @@ const TYPES: &[(&str, &[&str])] = &[
 ];
 
 #[tokio::test]
-async fn every_type_comes_back_as_it_went_in() {
+async fn every_type_round_trips() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("SET timezone = 'UTC'").await;

@@ -126,7 +126,7 @@ async fn an_upgrade_is_finalized_only_with_all_nodes_and_shuts_the_old_release_o
         .await;
         assert_eq!(node.stop(), Some(0));
         let before = snapshot(node.folder());
-        assert!(node.run_to_failure().stderr.contains("could not open data folder"));
+        assert!(node.run_to_failure().stderr.contains("could not open data directory"));
         assert_eq!(crate::common::changes(&before, &snapshot(node.folder())), Vec::<std::path::PathBuf>::new());
     }
 }

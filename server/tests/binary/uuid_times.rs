@@ -136,7 +136,7 @@ async fn conditions_on_the_uuid_prune_chunks() {
     )
     .await;
     assert_eq!(scanned(&format!("EXECUTE since ('2024-05-02Z', '{id}')")).await, of_day);
-    // A kept plan is pruned anew for each value.
+    // A cached plan is pruned anew for each value.
     for hours in [6, 30, 1, 24, 7, 29, 12, 0] {
         let query = format!("EXECUTE since (timestamptz '2024-05-02 06:00Z' - INTERVAL '{hours} h', '{id}')");
         assert_eq!(sql.one(&query).await, (hours * 40 + 10).to_string());
@@ -144,7 +144,7 @@ async fn conditions_on_the_uuid_prune_chunks() {
 }
 
 #[tokio::test]
-async fn other_versions_are_refused_on_every_write_path() {
+async fn other_versions_are_rejected_on_every_write_path() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (id uuid, n int) WITH (tsdb.hypertable, tsdb.partition_column = 'id')").await;

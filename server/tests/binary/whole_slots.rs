@@ -77,7 +77,7 @@ async fn check_fresh_and_compressed(twins: &Twins) {
     twins.compress().await;
     twins.ours.run("SET meridian.enable_plan_cache = on").await;
     check_all(twins, true).await;
-    // All leaves see the transaction's own rows.
+    // All scan strategies see the transaction's own rows.
     tokio::join!(twins.ours.run("BEGIN"), twins.theirs.run("BEGIN"));
     tokio::join!(twins.ours.run(LATE_ROWS), twins.theirs.run(LATE_ROWS));
     check_all(twins, false).await;

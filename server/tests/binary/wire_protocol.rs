@@ -50,7 +50,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).expect("text from the server is UTF-8")
 }
 
-/// A client that knows no better than the test that writes its bytes.
+/// A client that sends exactly the test's bytes.
 struct Client {
     stream: TcpStream,
     pid: u32,
@@ -506,7 +506,7 @@ fn long_messages_wait_for_one_another() {
 }
 
 #[test]
-fn a_message_longer_than_all_memory_for_messages_is_refused_at_its_head() {
+fn a_message_longer_than_all_memory_for_messages_is_rejected_at_its_head() {
     let node = frugal_node();
     let address = address_of(&node);
     for (kind, answers) in [(b'Q', "EZ"), (b'P', "E"), (b'B', "E")] {

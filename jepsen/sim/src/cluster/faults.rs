@@ -1,4 +1,4 @@
-//! Faults of processes and disks, and the end of a run: without faults the cluster must become whole again.
+//! Faults of processes and disks, and the end of a run: without faults the cluster must recover fully.
 
 use std::rc::Rc;
 
@@ -17,7 +17,7 @@ use super::{Cluster, GATEWAYS, NODES};
 /// Longest wait for a state that must come.
 const PATIENCE_MS: u64 = 10_000;
 
-/// What a crash does to the node's log.
+/// The effect of a crash on the node's WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
     /// The unsynced records are gone without a trace.
@@ -163,7 +163,7 @@ impl Cluster {
         // Late messages may still disturb an attempt.
         let mut attempts = 0..10;
         while self.use_every_replica().await.is_none() {
-            assert!(attempts.next().is_some(), "a cluster without faults refuses statements");
+            assert!(attempts.next().is_some(), "a cluster without faults rejects statements");
         }
         self.history.borrow_mut().check();
     }

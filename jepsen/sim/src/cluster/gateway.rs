@@ -91,7 +91,7 @@ impl Gateway {
         Ok(Snapshot { timestamp, view: self.member.view() })
     }
 
-    /// Asks a chunk's primary, again and again by the newest route, under the same identity (R25).
+    /// Calls a chunk's primary, and retries by the newest route under the same identity (R25).
     pub(super) async fn insist<T: Clone + 'static>(
         &self,
         chunk: ChunkId,
@@ -162,8 +162,8 @@ impl Gateway {
         self.read_all(&self.snapshot().await?).await
     }
 
-    /// Prepares the scan that proves the enforced constraint: fences the chunk and waits for its stages (R17). No
-    /// violating row may commit above the snapshot that the scan then takes.
+    /// Prepares the scan that proves the enforced constraint: fences the chunk and waits for its write intents (R17).
+    /// No violating row may commit above the snapshot that the scan then takes.
     pub async fn prove(&self, chunk: ChunkId) -> Result<(), Refusal> {
         assert!(self.snapshot().await?.view.is_enforcing(), "a constraint is enforced before it is proven");
         let drained = async move |node: Rc<Node>, route| {

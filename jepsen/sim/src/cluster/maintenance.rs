@@ -1,4 +1,4 @@
-//! A data node's own loops: heartbeats, ticks, flushes, abandoned transactions, dropped chunks and unlisted copies.
+//! A data node's own loops: heartbeats, ticks, flushes, abandoned transactions, dropped chunks and unlisted replicas.
 
 use std::rc::Rc;
 
@@ -48,7 +48,7 @@ impl Node {
         self.follow_view();
     }
 
-    /// The answer brings the catalog, and orders to delete the copies that it does not list.
+    /// The answer brings the catalog, and orders to delete the replicas that it does not list.
     fn send_heartbeat(&self) {
         let (id, cluster) = (self.id, Rc::clone(self.cluster()));
         let report: Report =
@@ -89,7 +89,7 @@ impl Node {
         });
     }
 
-    /// Starts one attempt to end what nobody else will. A later tick repeats an attempt that fails.
+    /// Starts one attempt to resolve abandoned transactions. A later tick retries an attempt that fails.
     fn end_transactions(self: &Rc<Self>, id: ChunkId) {
         let Ok((_, route)) = self.member.route(id) else { return };
         if self.member.view().dropped.contains(&id) {
@@ -101,7 +101,7 @@ impl Node {
         }
     }
 
-    /// Has the holder abort a transaction whose gateway is silent there, too, and logs the outcome (R13).
+    /// Has the commit record's chunk abort a transaction whose gateway is silent there too. Logs the outcome (R13).
     async fn settle(self: Rc<Self>, route: Route, transaction: TransactionId, holder: ChunkId) -> Result<(), Refusal> {
         let abandon = async move |node: Rc<Self>, route| match node.is_silent(transaction) {
             true => node.serve_as_holder(route, |chunk| chunk.replica.abandon(transaction)).await.map(drop),
@@ -114,7 +114,7 @@ impl Node {
             _ => self.member.ask(holder, abandon).await,
         };
         let outcome = match abandoned {
-            // R14: a holder leaves the catalog only when all participants have logged its commits.
+            // R14: a commit record's chunk leaves the catalog only when all participants have logged its commits.
             Err(Refusal::Dropping(_)) => Some(None),
             _ => self.ask_holder(holder, transaction, Ts(0)).await?,
         };
@@ -123,7 +123,7 @@ impl Node {
         self.resolve(route, transaction, commit).await
     }
 
-    /// Passes on a dropped chunk's decisions, then has the catalog forget it (R14).
+    /// Passes on a dropped chunk's commit records, then has the catalog forget it (R14).
     async fn retire(self: Rc<Self>, route: Route) -> Result<(), Refusal> {
         let decisions =
             self.serve_as_holder(route, |chunk| Ok(Step::Done(chunk.replica.state().decisions.clone()))).await?;

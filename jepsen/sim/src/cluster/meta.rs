@@ -15,7 +15,7 @@ use super::network::{META, Process, pass, spawn};
 use super::plant::Plant;
 use super::store::Row;
 
-/// The holder that stands for the catalog (R16). Its rows are the DDL of transactions.
+/// The catalog's id as a commit record's chunk (R16). Its rows are the DDL of transactions.
 pub const CATALOG: ChunkId = ChunkId(0);
 /// Silence after which a node counts as dead.
 const DEAD_AFTER: Duration = Duration::from_millis(150);
@@ -26,7 +26,7 @@ pub struct Catalog {
     /// Every version after the first enforces the constraint.
     pub schema: SchemaVersion,
     pub chunks: BTreeMap<ChunkId, ReplicaSet>,
-    /// Dropped chunks. They stay in `chunks` until they have passed on their decisions (R14).
+    /// Dropped chunks. They stay in `chunks` until they have passed on their commit records (R14).
     pub dropped: BTreeSet<ChunkId>,
     pub chunk_count: u64,
     pub definitions: Vec<(Row, Ts)>,

@@ -48,7 +48,7 @@ pub struct Process {
     paused: RefCell<Option<Vec<Waker>>>,
 }
 
-/// The way back to a caller.
+/// The callback that answers a caller.
 pub type Reply<T> = Rc<dyn Fn(Result<T, Refusal>)>;
 
 impl Network {

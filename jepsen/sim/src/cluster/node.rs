@@ -271,7 +271,7 @@ impl Node {
     fn configure(&self, id: ChunkId, set: &ReplicaSet, version: SchemaVersion, max_read: Ts) {
         let schema = TableSchema { version, columns: Vec::new() };
         let spec = Arc::new(SpecBody { table: TableId(1), schema, sort: SortKey::default() });
-        // A refusal means that a newer epoch has come, or must come.
+        // A rejection means that a newer epoch has come, or must come.
         self.drive(id, |chunk| drop(chunk.replica.configure(set, &spec, max_read)));
     }
 

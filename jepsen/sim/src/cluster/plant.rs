@@ -20,11 +20,11 @@ plants! {
     UnconfirmedTimestamp,
     /// R2: a statement uses a view that is older than its timestamp's version.
     StaleView,
-    /// R2: a node asks a holder by a view that is older than the reader's.
+    /// R2: a node asks a commit record's chunk by a view that is older than the reader's.
     QuestionByOldView,
     /// R3: a restarted node goes on in its epochs.
     RestartKeepsEpoch,
-    /// R3: a new primary does not wait for its backups.
+    /// R3: a new primary does not wait for its in-sync replicas.
     ServeBeforeAligned,
     /// R3: a new primary does not ask the oracle.
     MaxReadZeroInOffice,
@@ -36,31 +36,31 @@ plants! {
     ReaderSkipsPending,
     /// R7: a primary does not wait for a replica that it has proposed.
     NoJointAcknowledgement,
-    /// R8: a backup applies and flushes whatever is durable there.
+    /// R8: an in-sync replica applies and flushes whatever is durable there.
     FlushBeforeAcknowledged,
     /// R10: the dedupe window is one number.
     HighestSequenceDedupe,
-    /// R12: a reader takes foreign stages for uncommitted.
+    /// R12: a reader takes foreign write intents for uncommitted.
     ReaderAsksNobody,
-    /// R14: a dropped chunk leaves without passing on its decisions.
+    /// R14: a dropped chunk leaves without passing on its commit records.
     DropTheHolder,
-    /// R15: a node deletes a copy on any order.
+    /// R15: a node deletes a replica on any order.
     LateCleanUpOrder,
     /// R16: the DDL and the rows of a transaction commit separately.
     TwoCommitPoints,
     /// R17: rows that were checked under an older schema are accepted after the proof.
     ProofWithoutFence,
-    /// R19: a deletion is logged before the outcome by which it saw its rows.
+    /// R19: a tombstone is logged before the outcome by which it saw its rows.
     OutcomeNotLogged,
     /// R21: a write is accepted although the lock on its key was lost.
     LostLockIgnored,
-    /// R24: a snapshot below the horizon is served.
+    /// R24: a snapshot below the GC horizon is served.
     CollectedVersionRead,
     /// R25: an unanswered write is repeated as a new transaction.
     RepeatUnderNewIdentity,
     /// R27: an unreadable end of a log counts as torn.
     RotTakenForTorn,
-    /// R28: a backup answers a read without the primary.
+    /// R28: an in-sync replica answers a read without the primary.
     BackupServesReads,
     /// R47: a commit record follows pending write intents of chunks that have other replicas.
     WalOrderAmongReplicas,

@@ -67,7 +67,7 @@ impl Node {
         if self.seat(route).await? { Err(Refusal::Dropping(route.chunk)) } else { self.step(route.chunk, step).await }
     }
 
-    /// Runs a request at a holder, which answers even when it is dropped (R14).
+    /// Runs a request at a commit record's chunk, which answers even when it is dropped (R14).
     pub async fn serve_as_holder<T>(
         self: &Rc<Self>,
         route: Route,
@@ -108,7 +108,7 @@ impl Node {
         let lacks_outcomes =
             self.serve(route, |chunk| Ok(Step::Done(chunk.replica.lacks_outcomes_for(&write)))).await?;
         if lacks_outcomes && !self.cluster().has(Plant::OutcomeNotLogged) {
-            // R19: every replica must know the commits that the deletion saw before it applies the deletion.
+            // R19: every replica must know the commits that the tombstone saw before it applies the tombstone.
             for (transaction, commit) in self.begin_read(route, write.snapshot, None).await?.0.resolved {
                 self.resolve(route, transaction, Some(commit)).await?;
             }
@@ -198,7 +198,7 @@ impl Node {
             view.resolved.extend([commit]);
         }
         for (transaction, holder) in intents.in_doubt.into_iter().filter(|_| !cluster.has(Plant::ReaderAsksNobody)) {
-            // A holder that is gone may have told this chunk since the stages were listed, so the read begins again.
+            // A dropped commit record's chunk may have resolved the listed intents since, so the read restarts.
             let answer = self.ask_holder(holder, transaction, snapshot).await.map_err(|_| elsewhere(holder))?;
             view.resolved.extend(answer.flatten().map(|commit| (transaction, commit)));
         }

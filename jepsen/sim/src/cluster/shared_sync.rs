@@ -55,7 +55,7 @@ impl Node {
         let (Step::Done(answer) | Step::Wait { answer, .. }) = decided;
         let commit = if let Decision::Committed(commit) = answer { Some(commit) } else { None };
         cluster.count(if others.is_empty() {
-            "commits with the holder's writes"
+            "commits with buffered writes"
         } else {
             "commits of several chunks in one sync"
         });

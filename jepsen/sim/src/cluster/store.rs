@@ -30,7 +30,7 @@ struct Version {
     transaction: TransactionId,
     command: CommandId,
     commit: Option<Ts>,
-    /// Deletions that hit the row. Like a segment's bitmaps, they are matched once.
+    /// Tombstones that hit the row. Like a segment's bitmaps, they are matched once.
     hits: Vec<Lsn>,
 }
 
@@ -112,7 +112,7 @@ impl Rows {
         self.0.iter().filter(is_visible).map(|of| of.row).collect()
     }
 
-    /// Removes the rows of all committed deletions (R24).
+    /// Removes the rows of all committed tombstones (R24).
     pub fn purge(&mut self, replica: &mut Replica) {
         let committed = replica.state().deletions.all().into_iter().filter_map(|(lsn, of)| Some((lsn, of.commit()?)));
         let purged: BTreeMap<Lsn, Ts> = committed.collect();
@@ -132,7 +132,7 @@ impl Disk {
         is_flushed || last.is_some_and(|record| record.position() == position)
     }
 
-    /// Stores an image, and releases the beginning of the log that images cover.
+    /// Stores a manifest, and truncates the part of the log that manifests cover.
     pub fn flush(&mut self, chunk: ChunkId, image: Image) {
         self.images.insert(chunk, image);
         let is_covered = |of: &&LogRecord| self.images.get(&of.chunk).is_some_and(|image| image.state.lsn >= of.lsn.0);

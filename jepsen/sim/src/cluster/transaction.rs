@@ -40,7 +40,7 @@ pub struct Transaction {
     core: Coordinator,
     /// The chunk of a transaction that is one write.
     only: Option<ChunkId>,
-    /// The transaction's DDL, which makes the catalog its holder (R16).
+    /// The transaction's DDL, which puts its commit record in the catalog (R16).
     definition: Option<Row>,
     command: CommandId,
     has_failed: bool,
@@ -156,7 +156,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Commits with writes that the gateway has buffered (R49). Those for the holder's node carry the request (R47).
+    /// Commits with the gateway's buffered writes (R49). Writes to the commit record's node carry the request (R47).
     pub async fn commit_buffered(mut self, planned: Vec<Planned>) -> Result<bool, Refusal> {
         let (gateway, transaction) = (Rc::clone(&self.gateway), self.id);
         let buffered: Vec<_> = planned.into_iter().map(|planned| self.buffer(planned)).collect();
@@ -185,7 +185,7 @@ impl Transaction {
             return Ok(false);
         }
         for (_, write) in last {
-            // After a refusal the holder is asked to abort, and its answer counts.
+            // After a rejection the commit record's chunk is asked to abort, and its answer counts.
             let _ = self.send(write).await;
         }
         Ok(self.end(true).await)
@@ -216,7 +216,7 @@ impl Transaction {
         }
     }
 
-    /// Has the holder decide, and tells the client. An error leaves the outcome unknown.
+    /// Writes the commit record, and tells the client. An error leaves the outcome unknown.
     pub async fn decide(&self, commit: bool) -> Result<Option<Ts>, Refusal> {
         let (transaction, commit) = (self.id, commit && !self.has_failed);
         let end = if commit { self.core.end() } else { self.core.abort().map_or(End::Nothing, End::Decide) };
@@ -231,7 +231,7 @@ impl Transaction {
             }
             (End::Committed(commit), _) => Some(commit),
             (End::Decide(at), _) => decide(at.holder, at.floor, at.participants, at.pieces).await?,
-            // R25: a copy of a refused write may still be on its way. Only an abort record makes "not applied" sure.
+            // R25: a rejected write may have a duplicate in flight. Only an abort record makes "not applied" sure.
             (End::Nothing, Some(chunk)) => decide(chunk, Ts(0), Vec::new(), 0).await?,
             (End::Nothing, None) => return Ok(None),
         };

@@ -160,7 +160,7 @@ impl Cluster {
         }
     }
 
-    /// Takes a chunk from a node and gives it back, while the orders to delete the copy are delayed.
+    /// Takes a chunk from a node and gives it back, while the orders to delete the replica are delayed.
     async fn move_and_return(&self, chunk: ChunkId, node: NodeId) {
         let wanted = self.set_of(chunk).wanted;
         self.move_chunk(chunk, &wanted.iter().copied().filter(|other| *other != node).collect::<Vec<_>>());
@@ -168,7 +168,7 @@ impl Cluster {
         self.move_chunk(chunk, &wanted);
     }
 
-    /// Has a transaction decided after a failover of its holder, which the old primary and a participant miss.
+    /// Decides a transaction after its commit record's chunk fails over. The old primary and a participant miss that.
     async fn depose_holder(&self, gateway: NodeId, holder: ChunkId) {
         let (gateway, participant) = (self.gateway(gateway), self.any_chunk());
         let [deposed, lagging] = [holder, participant].map(|chunk| self.set_of(chunk).primary);
@@ -206,7 +206,7 @@ impl Cluster {
         }
         set.in_sync_min = set.in_sync.len().min(self.network.pick(&[1, 1, 2]));
         if self.network.below(5) == 0 {
-            // Followers come with moves, and these stay for the whole run.
+            // Lagging replicas come with moves, and these stay for the whole run.
             set.followers = NODES.into_iter().filter(|node| !set.in_sync.contains(node)).collect();
         }
         self.create_chunk(set);
@@ -270,7 +270,7 @@ impl Gateway {
         }
         self.think().await;
         if network.below(8) == 0 {
-            // The coordinator is lost between the decision and its messages to the participants.
+            // The coordinator is lost between the commit record and its messages to the participants.
             let _ = transaction.decide(is_well).await;
         } else {
             transaction.end(is_well && network.below(8) != 0).await;

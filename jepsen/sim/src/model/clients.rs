@@ -38,7 +38,7 @@ struct Piece {
     /// The statement's intent, by which the model counts.
     change: Change,
     deleted: Option<DeletedRows>,
-    /// Twins that are written again. The model knows nothing of them.
+    /// Duplicate rows that are written again. The model knows nothing of them.
     spared: Vec<Row>,
 }
 
@@ -188,7 +188,7 @@ impl World {
         Ok(())
     }
 
-    /// Returns false if the piece has met a conflict.
+    /// Returns false if the write batch has met a conflict.
     async fn send(
         &self,
         primary: &Replica,
@@ -276,7 +276,7 @@ impl World {
         Row { time: any(), device: any() as u8, value: any(), extra: definition.extra_of(self.one_in(2).then(any)) }
     }
 
-    /// R19: the commits that a statement has seen are logged before its deletion.
+    /// R19: the commits that a statement has seen are logged before its tombstone.
     async fn log_outcomes(&self, primary: &Replica, chunk: ChunkId, snapshot: Ts) -> Result<(), Refusal> {
         let stages = match primary.begin_read(chunk, self.epoch(), snapshot).await {
             Err(Refusal::Snapshot { .. }) => return Ok(()),
@@ -290,7 +290,7 @@ impl World {
         Ok(())
     }
 
-    /// Asks the holder for a commit above a timestamp, or else for an abort. Then the other chunks learn its decision.
+    /// Writes the commit record: a commit above a timestamp, or else an abort. Then the other chunks resolve by it.
     pub async fn finish(
         &self,
         primary: &Replica,
@@ -310,7 +310,7 @@ impl World {
                 Decision::Aborted => None,
             }
         };
-        // An aborted transaction may have a stage whose acknowledgement was lost.
+        // An aborted transaction may have a write intent whose acknowledgement was lost.
         let is_told = |chunk: &ChunkId| *chunk != holder && (commit.is_none() || pieces.contains_key(chunk));
         for chunk in self.chunks.iter().copied().filter(is_told) {
             self.dawdle().await;
@@ -377,7 +377,7 @@ impl World {
         if self.one_in(2) {
             self.search_keys(primary, &scan, &own).await?;
         }
-        // Look-ups come first, since a whole scan leaves them no deletion to match.
+        // Look-ups come first, since a whole scan leaves them no tombstone to match.
         for _ in 0..self.random(3) {
             look(self.random_wanted()).await?;
         }
@@ -439,7 +439,7 @@ impl World {
         Ok((definition, rows))
     }
 
-    /// R12: the commits that the holders of these stages tell a reader.
+    /// R12: the commits of these write intents, as a reader learns them from their commit records.
     pub async fn commits_of(
         &self,
         primary: &Replica,

@@ -11,11 +11,11 @@ use super::table::Definition;
 
 #[derive(Default)]
 pub struct Backups {
-    /// Whether the bug is planted that asks holders with the timestamp 0.
+    /// Whether the bug is planted that looks up commit records with the timestamp 0.
     pub asks_with_zero: bool,
-    /// The newest image of each chunk.
+    /// The newest backup of each chunk.
     pub newest: RefCell<BTreeMap<ChunkId, ChunkImage>>,
-    /// The backup that still lacks images.
+    /// The backup that still lacks chunks.
     pub running: RefCell<Option<Backup>>,
     pub complete: RefCell<Vec<Backup>>,
 }
@@ -54,7 +54,7 @@ impl Backups {
 }
 
 impl Backup {
-    /// The least timestamp at which all images can be cut.
+    /// The least timestamp at which all chunk backups can be cut.
     pub fn horizon(&self) -> Ts {
         self.images.values().map(|image| image.facts.horizon).max().unwrap_or_default()
     }

@@ -25,7 +25,7 @@ const WRITERS: u64 = 3;
 const TRANSACTIONS: usize = 6;
 /// Longest life in simulated time. A longer one means that somebody waits for nothing.
 const LIFE_MAX: Duration = Duration::from_secs(3600);
-/// Interval at which a task looks whether its condition has come.
+/// Interval at which a task polls its condition.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 type Work<'a> = LocalBoxFuture<'a, Result<(), String>>;
@@ -36,7 +36,7 @@ struct Life<'a> {
     disks: &'a [SimulatedDisk; 2],
     shards: [Replica; 2],
     copies_wanted: RefCell<BTreeSet<ChunkId>>,
-    /// The chunks whose primary has proposed its follower for the in-sync set (R7).
+    /// The chunks whose primary has proposed its lagging replica for the in-sync set (R7).
     joined: RefCell<BTreeSet<ChunkId>>,
 }
 
@@ -220,7 +220,7 @@ impl<'a> Life<'a> {
             }
             match self.shard(follower).receive_chunk(self.world.spec(chunk), copy.upto(), stream::iter(parts)).await {
                 Ok(()) => self.world.count(Activity::Copy),
-                // The follower has caught up meanwhile.
+                // The lagging replica has caught up meanwhile.
                 Err(Refusal::Conflict(_)) => {}
                 Err(refusal) => return Err(refused(refusal)),
             }
@@ -235,7 +235,7 @@ impl<'a> Life<'a> {
             for chunk in &world.chunks {
                 let (shard, spec) = (self.shard(node), world.spec(*chunk));
                 let opened = if is_first { shard.create_chunk(spec).await } else { shard.open_chunk(spec).await };
-                // A follower that lost its power during a copy has no replica.
+                // A node that lost its power during a replica copy has no replica.
                 if !set.followers.contains(&node) {
                     opened.map_err(refused)?;
                 }
@@ -306,7 +306,7 @@ impl<'a> Life<'a> {
             };
             // A tier record interrupts rewrites, and until it arrives a backup may name objects that are gone.
             let is_overtaken = world.tier.is_some() && (!is_primary || matches!(done, Err(Refusal::Unavailable(_))));
-            // A follower's replica may be absent, or give way to a copy.
+            // A lagging replica may be absent, or be replaced by a new copy.
             if !is_overtaken && (is_primary || world.replicas.borrow().in_sync.len() == NODES.len()) {
                 done.map_err(refused)?;
             }

@@ -57,7 +57,7 @@ impl World {
         let [mut disk, other] = self.new_disks();
         let mut shard = self.open_shard(&disk, NODES[0]).await?;
         for (chunk, image) in self.chunks.iter().zip(backup.images.values()) {
-            // A request may open a chunk before its image arrives.
+            // A request may open a chunk before its backup arrives.
             if self.one_in(4) {
                 shard.create_chunk(self.spec(*chunk)).await.map_err(refused)?;
             }
@@ -120,8 +120,8 @@ impl World {
         parts
     }
 
-    /// An image with a wrong bit, with swapped files, without its end or without the history for the cut must give an
-    /// error, and leave no chunk.
+    /// A chunk backup with a wrong bit, with swapped files, without its end or without the history for the cut must
+    /// give an error, and leave no chunk.
     async fn offer_flawed(
         &self,
         shard: &Replica,
@@ -141,7 +141,7 @@ impl World {
         let mut parts = self.parts_of(&image);
         parts.truncate(parts.len().saturating_sub(usize::from(flaw == 1)));
         if self.load(shard, chunk, &image, cut, parts).await.is_ok() || shard.role(chunk).is_some() {
-            return Err(format!("an image with flaw {flaw} has left chunk {chunk}"));
+            return Err(format!("a backup with flaw {flaw} has left chunk {chunk}"));
         }
         self.count(Activity::RefusedImage);
         Ok(())

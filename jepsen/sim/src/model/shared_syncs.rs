@@ -10,7 +10,7 @@ use super::world::{Activity, Replica, StatementBug, World};
 
 impl World {
     /// Appends a transaction's last writes, one for each chunk, and its commit record if the shard agrees. Returns the
-    /// floor for a second request to commit, which learns the decision or makes it.
+    /// floor for a second request to commit, which finds the commit record or writes it.
     pub async fn write_and_decide(
         &self,
         primary: &Replica,

@@ -135,7 +135,7 @@ impl Definition {
         row_hashes(&self.schema().columns, self.batch(rows).columns(), rows.len()).expect("these types have hashes")
     }
 
-    /// The deletion of these rows, as a data node names them (R19).
+    /// The tombstone of these rows, as a data node names them (R19).
     pub fn deletion(self, rows: &[Row]) -> DeletedRows {
         let mut hashes = self.hashes(rows);
         hashes.sort_unstable();

@@ -19,7 +19,7 @@ use super::counts::{Change, Model};
 use super::images::{Backup, Backups};
 use super::table::Definition;
 
-/// The holder of the transactions that no real chunk decides. The world plays its part.
+/// The commit record's chunk for transactions that no real chunk decides. The world plays its part.
 pub const ELSEWHERE: ChunkId = ChunkId(1);
 pub const NODES: [NodeId; 2] = [NodeId(0), NodeId(1)];
 /// The shortest history of a replica. Each one has its own, so that they purge at different points of the log.
@@ -42,7 +42,7 @@ pub enum Activity {
     KeyFound,
     /// A search for keys has met a change that it did not see.
     KeyChanged,
-    /// A commit record has followed the holder's last write in one sync.
+    /// A commit record has followed its chunk's last write in one sync.
     SharedSync,
     SharedSyncOfTwoChunks,
     /// A reader has taken a commit from the primary's memory, before the chunk had logged it.
@@ -51,7 +51,7 @@ pub enum Activity {
     FilteredRowGroup,
     /// A replica got other indexes, which its old segments lack.
     ChangedIndexes,
-    /// A read was refused because a purge had ended its snapshot.
+    /// A read was rejected because a purge had ended its snapshot.
     EndedSnapshot,
     Compression,
     DroppedColumn,
@@ -64,7 +64,7 @@ pub enum Activity {
     ResumedBackup,
     /// A purge or a dropped column made a backup take a new cut.
     OvertakenCut,
-    /// A holder told a capture of a commit that the captured chunk had not logged.
+    /// A capture found the commit record of a commit that the captured chunk had not logged.
     CommitHeard,
     KeptImage,
     SharedFile,
@@ -104,7 +104,7 @@ pub enum StatementBug {
     LateTombstone,
     /// New rows have the command of the statement's read.
     EarlyRows,
-    /// The copies that were not chosen are not written again.
+    /// The duplicates that were not chosen are not written again.
     TwinsForgotten,
     /// R48: a write claims to keep the values of all rows that it deletes.
     AllColumnsKept,
@@ -123,7 +123,7 @@ pub struct Snapshot {
 pub struct Open {
     pub holder: ChunkId,
     pub changes: Vec<Change>,
-    /// Number of the acknowledged pieces at each chunk that has any.
+    /// Number of the acknowledged write batches at each chunk that has any.
     pub pieces: BTreeMap<ChunkId, u32>,
     /// Whether all statements have run.
     pub is_ending: bool,
@@ -154,7 +154,7 @@ pub struct World {
     /// The replicas of every chunk.
     pub replicas: RefCell<ReplicaSet>,
     pub definition: Cell<Definition>,
-    /// Whether the table is claimed for a change of its columns, which keeps new writers out (R18).
+    /// Whether the table is fenced for a change of its columns, which keeps new writers out (R18).
     pub is_claimed: Cell<bool>,
     /// Whether purges are also asked for, as by a dropped column. Otherwise no snapshot may end before its history.
     pub forces_purges: bool,
@@ -162,7 +162,7 @@ pub struct World {
     pub distinct: u64,
     pub statement_bug: Option<StatementBug>,
     pub open: RefCell<BTreeMap<TransactionId, Open>>,
-    /// The decisions of [`ELSEWHERE`]; `None`: aborted.
+    /// The commit records of [`ELSEWHERE`]; `None`: aborted.
     pub decided_elsewhere: RefCell<BTreeMap<TransactionId, Option<Ts>>>,
     pub model: RefCell<Model>,
     pub counts: RefCell<Counts>,
@@ -205,7 +205,7 @@ impl World {
         let backups = self.backups.as_ref().map(|backups| Backups::new(backups.asks_with_zero));
         Self {
             oracle: self.oracle.clone(),
-            // The first transactions get the ids of those whose runs the images may still have.
+            // The first transactions get the ids of those whose runs the chunk backups may still have.
             sequence: Cell::new(backup.sequence.saturating_sub(1 + self.random(3))),
             cluster: ClusterId(self.cluster.0 + 1),
             chunks: self.chunks.iter().copied().map(Self::id_in_successor).collect(),
@@ -302,7 +302,7 @@ impl World {
     }
 }
 
-/// The broken promise of a refusal that nothing explains.
+/// The violation for an unexpected rejection.
 pub fn refused(refusal: Refusal) -> String {
-    format!("refused: {refusal}")
+    format!("rejected: {refusal}")
 }

@@ -16,8 +16,8 @@ pub fn continues_base(missed: &CatalogView, recovered: &CatalogView) -> bool {
     missed.contains(base) && !timeline.contains(missed.tip()) && missed.version < recovery.version
 }
 
-/// The view `missed`, with the eras of `recovered` in the versions that the next leap skips. The next catalog then
-/// continues what any data node has seen (R15), and is on one timeline with both views (R44).
+/// The view `missed`, with the catalog timelines of `recovered` in the versions that the next leap skips. The next
+/// catalog then continues what any data node has seen (R15), and is on one timeline with both views (R44).
 pub fn merge(missed: &CatalogView, recovered: &CatalogView) -> Result<CatalogView, String> {
     check_no_loss(missed, recovered)?;
     let recovery = Recovered::of(recovered.setting(era::RECOVERED));

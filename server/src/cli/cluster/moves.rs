@@ -13,9 +13,9 @@ use crate::cli::table::Table;
 use crate::cli::{print_json, print_line};
 use crate::failure::Failure;
 
-/// Pause between two questions for the progress.
+/// Interval between two polls of the progress.
 const LOOK: Duration = Duration::from_millis(500);
-/// Looks without progress after which the wait is explained. A dropped chunk alone may take 10 s to leave its node.
+/// Polls without progress after which the wait is explained. A dropped chunk alone may take 10 s to leave its node.
 const IDLE_LOOKS: u64 = 24;
 
 #[derive(Debug, Args)]
@@ -75,7 +75,7 @@ impl DrainArgs {
         }
         let lacking = placement(&self.cluster.placement_status().await?)?.under_replicated;
         if lacking > 0 {
-            print_line(&format!("chunks that lack copies: {lacking}; see `meridian cluster status`"))?;
+            print_line(&format!("under-replicated chunks: {lacking}; see `meridian cluster status`"))?;
         }
         print_line(&format!("{told} is empty; `meridian node remove {id}` takes it out of the cluster"))
     }

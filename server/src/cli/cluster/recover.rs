@@ -24,7 +24,7 @@ use crate::cli::print_line;
 use crate::failure::Failure;
 
 pub const EXAMPLES: &str = "\
---cluster is the new first access node: one that was started with an empty folder and without --join, or one of the
+--cluster is the new first access node: one started with an empty data directory and without --join, or one of the
 data nodes if it has both roles. The data nodes must run. If the command is interrupted, repeat it.
 
 Examples:
@@ -102,7 +102,7 @@ impl Recovery<'_> {
         described.map_err(|refusal| self.caller.failure("ask the new access node", self.founder, &refusal))
     }
 
-    /// The founder's state, or that of an empty folder if it does not answer.
+    /// The founder's state, or that of an empty directory if it does not answer.
     async fn describe_now(&self) -> wire::FounderState {
         let mut founder = self.founder();
         once(Instant::now() + QUORUM_WAIT, founder.describe(wire::DescribeFounderRequest {})).await.unwrap_or_default()
@@ -159,12 +159,12 @@ impl Recovery<'_> {
             return Ok(());
         }
         Err(Failure::failed(format!(
-            "the node at {address} cannot found the new meta group; start an access node with an empty folder and \
+            "the node at {address} cannot found the new meta group; start an access node with an empty directory and \
              without --join, and name it in --cluster; nothing was changed"
         )))
     }
 
-    /// Makes the catalog here, so that a view that is of no use is refused before any node is fenced.
+    /// Makes the catalog here, so that a view that is of no use is rejected before any node is fenced.
     fn try_out(&self, survey: &Survey, generation: wire::Generation) -> Result<(), Failure> {
         let (name, address) = (String::new(), self.founder.to_owned());
         let founder = JoinNode { role: NodeRole::Access, name, address, sql_address: None, shards: 0 };

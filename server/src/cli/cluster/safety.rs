@@ -12,18 +12,18 @@ pub fn text(status: &wire::StatusResponse) -> String {
     let paused = if placement.is_balancing_paused { " (balancing is paused)" } else { "" };
     let data = match placement.last_copies.values().sum::<u64>() {
         0 if *unavailable > 0 => "no, some chunks are unavailable already".to_owned(),
-        0 if !placement.damaged.is_empty() => "no, some copies are damaged".to_owned(),
+        0 if !placement.damaged.is_empty() => "no, some replicas are damaged".to_owned(),
         0 if placement.at_minimum > 0 => {
             format!("yes, but up to {} of the chunks would reject writes", placement.at_minimum)
         }
         0 => "yes".to_owned(),
         count => {
-            format!("no, the only copy of {count} of the chunks is on {}", names(status, &last_holders(placement)))
+            format!("no, the only replica of {count} of the chunks is on {}", names(status, &last_holders(placement)))
         }
     };
     let damage = match placement.damaged.len() {
         0 => String::new(),
-        count => format!("damaged  {count} of the copies; see meridian_information.damage\n"),
+        count => format!("damaged  {count} of the replicas; see meridian_information.damage\n"),
     };
     let read_only = match placement.read_only {
         0 => String::new(),
@@ -35,7 +35,7 @@ pub fn text(status: &wire::StatusResponse) -> String {
     let (live, all) = status.voters();
     let access = if status.may_lose_access_node() { "yes" } else { "no" };
     format!(
-        "chunks   {chunks}: {under_replicated} lack copies, {unavailable} unavailable, {move_count} to move{paused}\n\
+        "chunks   {chunks}: {under_replicated} lack replicas, {unavailable} unavailable, {move_count} to move{paused}\n\
          {damage}{read_only}{narrow}{unkeyed}\n\
          May any one data node be lost now?    {data}\n\
          May any one access node be lost now?  {access}, voters alive: {live} of {all}\n{zones}"

@@ -1,4 +1,4 @@
-//! Finds out what the data nodes have, for `cluster recover`, and whether a recovery on it is safe (R29).
+//! Inspects the data nodes for `cluster recover`, and checks whether a recovery from their state is safe (R29).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::{ClusterArgs, left_out};
 use crate::cli::table::Table;
 use crate::failure::Failure;
 
-/// Pause before a call is repeated. A node starts again twice during a recovery.
+/// Pause before a call is retried. A node restarts twice during a recovery.
 pub const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Time that a node which is to be given up has to show that it runs.
@@ -32,7 +32,7 @@ const REPLACED_NOTE: &str = "\nAn earlier recovery has left out a data node, who
                              since that recovery stay. Its changes of names, views, routines, roles, privileges and \
                              jobs are lost.\n";
 
-/// The way to the nodes.
+/// The client for calls to the nodes.
 pub struct Caller<'a> {
     pub cluster: &'a ClusterArgs,
     pub channels: Channels,
@@ -61,7 +61,7 @@ impl Caller<'_> {
         RecoveryClient::new(self.channels.channel(address)).max_decoding_message_size(CATALOG_BYTES_MAX)
     }
 
-    /// Repeats a call while its node cannot be reached, for at most the command's timeout.
+    /// Retries a call while its node cannot be reached, for at most the command's timeout.
     pub async fn call<T>(&self, call: impl AsyncFn() -> Result<Response<T>, Status>) -> Result<T, Refusal> {
         let deadline = self.cluster.deadline();
         loop {
@@ -92,7 +92,7 @@ impl Caller<'_> {
     }
 }
 
-/// Makes a call without repeating it.
+/// Makes a call without retries.
 pub async fn once<T>(deadline: Instant, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Refusal> {
     match tokio::time::timeout_at(deadline, call).await {
         Ok(answer) => answer.map(Response::into_inner).map_err(Refusal::from_status),
@@ -231,9 +231,9 @@ impl Survey {
             } else if seen > view.version() {
                 format!("has acted on catalog version {seen}, but the newest readable copy has version {version}")
             } else if view.era_at(seen) != point.era {
-                "has followed another history of the catalog than the node with the newest copy".to_owned()
+                "has followed another catalog timeline than the node with the newest copy".to_owned()
             } else if found.incarnation < view.node(*id).unwrap_or(node).incarnation.0 {
-                "runs on an old copy of its folder".to_owned()
+                "runs on an old copy of its data directory".to_owned()
             } else {
                 continue;
             };
@@ -254,7 +254,7 @@ impl Survey {
         fenced.fold(Recovered::of(self.view.setting(era::RECOVERED)).generation, Ord::max)
     }
 
-    /// What the operator must know before a recovery.
+    /// The report that the operator sees before a recovery.
     pub fn findings(&self) -> String {
         let mut nodes = Table::new(&["data node", "address", "chunks", "catalog version", "received"]);
         for node in self.view.data_nodes() {
@@ -281,7 +281,7 @@ impl Survey {
         }
         let mut text =
             "\nA node that is given up can never return. Rows that only it has acknowledged are lost, also in \
-                        chunks that have other copies.\n"
+                        chunks that have other replicas.\n"
                 .to_owned();
         let is_lost = |chunk: &Chunk| chunk.in_sync.iter().all(|node| self.given_up.contains(node));
         for table in self.view.tables() {
@@ -290,7 +290,7 @@ impl Survey {
                 let other = self.view.database(table.database).filter(|database| database.id != DatabaseId::MAIN);
                 let place = other.map(|database| format!(" in database {}", database.name)).unwrap_or_default();
                 let (namespace, name) = (&table.namespace, &table.name);
-                text += &format!("No copy is left of {count} of the chunks of {namespace}.{name}{place}.\n");
+                text += &format!("No replica is left of {count} of the chunks of {namespace}.{name}{place}.\n");
             }
         }
         text

@@ -34,7 +34,7 @@ fn risks(status: &wire::StatusResponse) -> Option<Vec<String>> {
     let unlabeled = nodes(status).filter(matters).filter(|node| node.zone.is_empty());
     let mut risks: Vec<_> = unlabeled.map(|node| format!("{} has no zone", node.name)).collect();
     risks.dedup();
-    risks.extend((!placement.damaged.is_empty()).then(|| "some copies are damaged".to_owned()));
+    risks.extend((!placement.damaged.is_empty()).then(|| "some replicas are damaged".to_owned()));
     risks.extend(placement.zone_losses.iter().filter_map(|loss| harm(status, loss)));
     Some(risks)
 }

@@ -26,7 +26,7 @@ FROM relations JOIN pg_trigger ON tgrelid = rel WHERE NOT tgisinternal AND tgena
 UNION ALL
 SELECT format('aggregate or window function %s is not copied', oid::regprocedure) FROM routines WHERE prokind IN ('a', 'w')
 UNION ALL
-SELECT format('%s stores summaries of the toolkit, so it is computed anew; its rows are kept in a table as texts', rel)
+SELECT format('%s stores summaries of the toolkit, so it is computed anew; its rows are kept in a table as text', rel)
 FROM aggregates WHERE has_summaries
 UNION ALL
 SELECT format('materialized view %s is computed anew: rows that its query no longer gives are not copied', rel)

@@ -38,7 +38,7 @@ async fn a_damaged_or_missing_object_is_named_and_written_again() {
 }
 
 #[tokio::test]
-async fn rotten_rows_are_not_backed_up() {
+async fn corrupt_rows_are_not_backed_up() {
     let folder = Folder::new();
     let mut node = Node::start_with(&folder.flags());
     let sql = node.connect().await;
@@ -77,7 +77,7 @@ async fn a_chunk_without_a_live_replica_fails_the_backup() {
 }
 
 #[tokio::test]
-async fn a_folder_that_the_nodes_do_not_share_is_noticed() {
+async fn unshared_backup_directory_is_detected() {
     let (folder, own) = (Folder::new(), Folder::new());
     let mut cluster = Cluster::start_with(1, 1, &folder.flags());
     cluster.add_data("dn2", &own.flags());
@@ -200,7 +200,7 @@ async fn a_restore_to_a_time_repeats_no_id_of_a_sequence_that_was_set_back() {
 }
 
 #[tokio::test]
-async fn a_damaged_descriptor_neither_lets_another_cluster_stand_in_nor_blocks_it() {
+async fn damaged_descriptor_neither_selects_nor_blocks_other_cluster() {
     let folder = Folder::new();
     let nodes = [(); 2].map(|()| Node::start_with(&folder.flags()));
     let (damaged, sound) = (nodes[0].connect().await, nodes[1].connect().await);

@@ -29,7 +29,7 @@ fn start_node(server: &S3Server, name: &str, secret: &str, timeout: &str) -> Nod
 
 #[tokio::test]
 #[ignore = "second suite: needs an S3 server"]
-async fn a_backup_goes_to_s3_and_comes_back() {
+async fn backup_round_trips_through_s3() {
     let server = S3Server::start().await;
     let source = start_node(&server, "source", SECRET, "60s");
     let sql = source.connect().await;
@@ -49,7 +49,7 @@ async fn a_backup_goes_to_s3_and_comes_back() {
 
 #[tokio::test]
 #[ignore = "second suite: needs an S3 server"]
-async fn a_server_that_refuses_hangs_or_is_gone_fails_only_the_backup() {
+async fn failing_s3_server_fails_only_backup() {
     let mut server = S3Server::start().await;
     let (node, stranger) =
         (start_node(&server, "node", SECRET, "3s"), start_node(&server, "stranger", "another-secret", "3s"));

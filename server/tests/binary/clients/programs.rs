@@ -11,7 +11,7 @@ use crate::common::{Node, Port, Postgres, Sql, signal_at_end};
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/binary/clients/programs");
 const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/programs");
 
-/// Runs a program on the database `app` in a folder of its own. Only the test runner limits its time.
+/// Runs a program on the database `app` in a directory of its own. Only the test runner limits its time.
 fn transcript(mut command: Command, port: u16) -> String {
     let (folder, free) = (tempfile::tempdir().unwrap(), Port::take());
     command.current_dir(&folder).env("HOME", folder.path()).stdin(Stdio::null());

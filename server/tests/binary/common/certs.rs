@@ -4,11 +4,11 @@ use std::process::Command;
 
 use super::{Node, NodeSpec, Output, binary, run};
 
-/// An authority in a folder of its own.
+/// An authority in a directory of its own.
 pub struct Certs(tempfile::TempDir);
 
 impl Certs {
-    /// Runs `meridian cert` with these words in a new folder.
+    /// Runs `meridian cert` with these words in a new directory.
     pub fn new(words: &str) -> Self {
         let certs = Self(tempfile::tempdir().expect("a folder"));
         certs.create(words);
@@ -28,7 +28,7 @@ impl Certs {
         assert_eq!(output.code, Some(0), "{output:?}");
     }
 
-    /// Runs `meridian` beside the folder `certs`.
+    /// Runs `meridian` beside the directory `certs`.
     pub fn meridian(&self, words: &str) -> Output {
         let mut command = binary();
         command.current_dir(self.0.path()).args(words.split(' '));

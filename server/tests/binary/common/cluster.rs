@@ -1,4 +1,4 @@
-//! A cluster of processes: access nodes and data nodes, each with its own folder.
+//! A cluster of processes: access nodes and data nodes, each with its own directory.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use super::{PATIENCE, SmallDisk, Sql, meridian};
 pub struct Cluster {
     pub access: Vec<Node>,
     pub data: Vec<Node>,
-    // Last: nodes end before their folders go.
+    // Last: the nodes must end before their directories are removed.
     folder: tempfile::TempDir,
 }
 
@@ -45,7 +45,7 @@ impl Cluster {
         self.access.push(node);
     }
 
-    /// A cluster of one access node and one data node, the access node's folder on a disk of its own.
+    /// A cluster of one access node and one data node, the access node's directory on a disk of its own.
     pub fn start_first_on(disk: &SmallDisk) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let mut cluster = Self { access: Vec::new(), data: Vec::new(), folder };
@@ -57,7 +57,7 @@ impl Cluster {
         cluster
     }
 
-    /// An access node whose folder is on a disk of its own.
+    /// An access node whose directory is on a disk of its own.
     pub fn add_access_on(&mut self, disk: &SmallDisk, name: &str) {
         let join = self.access.first().map(Node::cluster_address).into_iter().collect();
         let mut node = Node::new(NodeSpec { folder: disk.path().join(name), ..self.spec("access", name, join, &[]) });
@@ -65,7 +65,7 @@ impl Cluster {
         self.access.push(node);
     }
 
-    /// A data node whose folder is on a disk of its own.
+    /// A data node whose directory is on a disk of its own.
     pub fn add_data_on(&mut self, disk: &SmallDisk, name: &str, flags: &[&str]) {
         let join = self.access.iter().map(Node::cluster_address).collect();
         let mut node = Node::new(NodeSpec { folder: disk.path().join(name), ..self.spec("data", name, join, flags) });

@@ -8,7 +8,7 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// What a program said and how it ended.
+/// A program's output and exit code.
 #[derive(Debug)]
 pub struct Output {
     pub code: Option<i32>,

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders that hold other people's files. Hidden folders are left out too.
+/// Directories that hold other people's files. Hidden directories are left out too.
 const FOREIGN_FOLDERS: [&str; 2] = ["target", "node_modules"];
 
 pub fn repository() -> &'static Path {
@@ -33,7 +33,7 @@ pub fn read_document(path: impl AsRef<Path>) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("could not read {}: {error}", path.display()))
 }
 
-/// Asserts that a document has this text after its mark of generation. With `UPDATE_DOCS` set, writes the text there.
+/// Asserts that a document has this text after its generation marker. With `UPDATE_DOCS` set, writes the text there.
 #[track_caller]
 pub fn assert_generated(path: &str, test: &str, text: &str) {
     let command = format!("UPDATE_DOCS=1 cargo test --test binary {test}");

@@ -1,7 +1,7 @@
-//! A load that knows what was acknowledged, and the check of what is there afterwards.
+//! A workload that records its acknowledged statements, and the check of the rows afterwards.
 //!
 //! Every statement writes `ROWS_PER_STATEMENT` rows that carry its number, spread over several chunks. A statement is
-//! acknowledged, refused, or of unknown outcome; afterwards it must be there as a whole, not at all, or either.
+//! acknowledged, rejected, or of unknown outcome; afterwards it must be there as a whole, not at all, or either.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -135,7 +135,7 @@ impl Writer {
     }
 }
 
-/// Every acknowledged statement is there, once and whole; a refused one is not; an unknown one is whole or not there.
+/// Every acknowledged statement is there, once and whole; a rejected one is not; an unknown one is whole or not there.
 #[track_caller]
 pub fn check_rows(sql: &Sql, outcomes: &[(u64, Outcome, String)]) -> impl Future<Output = ()> {
     let place = std::panic::Location::caller();

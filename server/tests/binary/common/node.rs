@@ -1,4 +1,4 @@
-//! One node: a process with a folder and four ports that it keeps over restarts.
+//! One node: a process with a directory and four ports that it keeps over restarts.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ use super::ports::Port;
 use super::sql::Sql;
 use super::{Output, PATIENCE};
 
-/// What a node is started with.
+/// The start options of a node.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
     pub role: &'static str,
@@ -34,12 +34,12 @@ pub struct Node {
     announced: serde_json::Value,
     child: Option<Child>,
     log: PathBuf,
-    /// Present when the node owns its folder.
+    /// Present when the node owns its directory.
     _folder: Option<tempfile::TempDir>,
 }
 
 impl Node {
-    /// A single node with both roles in a folder of its own, ready.
+    /// A single node with both roles in a directory of its own, ready.
     pub fn start() -> Self {
         Self::start_with(&[])
     }
@@ -262,7 +262,7 @@ impl Node {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Nothing a node meets may make it panic.
+    /// Asserts that the node has never panicked.
     #[track_caller]
     pub fn assert_no_panic(&self) {
         let log = self.log();
@@ -270,7 +270,7 @@ impl Node {
     }
 }
 
-/// Names and contents of all files of a folder but the locks, which name the process that looked last.
+/// Names and contents of all files of a directory but the locks, which name the process that looked last.
 pub fn snapshot(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut files = Vec::new();
     let mut folders = vec![folder.to_owned()];

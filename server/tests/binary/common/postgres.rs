@@ -23,7 +23,7 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Starts a server with a superuser `meridian`, texts ordered by their bytes.
+    /// Starts a server with a superuser `meridian`, strings ordered by their bytes.
     pub fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         if geteuid().is_root() {

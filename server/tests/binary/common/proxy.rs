@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::Port;
 
-/// Pause between two looks whether a connection may go on.
+/// Interval at which a held connection polls whether it may go on.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -21,7 +21,7 @@ pub struct Proxy {
 
 #[derive(Default)]
 struct Shared {
-    /// Where it leads; until that is known, connections are closed.
+    /// The target address. Until it is known, connections are closed.
     target: Mutex<Option<String>>,
     connections: Mutex<Vec<Arc<AtomicBool>>>,
     /// Process that gets no answers; 0: none.

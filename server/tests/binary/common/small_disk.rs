@@ -13,11 +13,11 @@ use nix::unistd::geteuid;
 
 use super::command::signal_at_end;
 
-/// Of the last writes that fill the disk.
+/// Size of the last writes that fill the disk.
 const BLOCK_BYTES: usize = 4096;
 
 pub struct SmallDisk {
-    /// Its mount namespace is the disk's.
+    /// The process whose mount namespace has the disk.
     holder: Child,
     is_root: bool,
     mount_point: PathBuf,
@@ -55,12 +55,12 @@ impl SmallDisk {
         Self { holder, is_root, mount_point, _folder: folder }
     }
 
-    /// As processes on the disk see it.
+    /// The path for processes in the disk's namespace.
     pub fn path(&self) -> &Path {
         &self.mount_point
     }
 
-    /// The same for this process.
+    /// The path for this process.
     pub fn seen_from_outside(&self, path: &Path) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.holder.id()));
         root.join(path.strip_prefix("/").expect("an absolute path"))
@@ -92,7 +92,7 @@ impl SmallDisk {
         }
     }
 
-    /// Whether there was any.
+    /// Returns whether any space was left.
     fn fill_once(&self) -> bool {
         let mut is_any = false;
         let mut filler = File::options().create(true).append(true).open(self.filler()).expect("a file on the disk");
@@ -105,7 +105,7 @@ impl SmallDisk {
         is_any
     }
 
-    /// Gives it back.
+    /// Frees the filled space.
     pub fn free(&self) {
         fs::remove_file(self.filler()).expect("the filler");
     }

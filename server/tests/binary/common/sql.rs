@@ -1,4 +1,4 @@
-//! A SQL connection with the few shapes of question that tests ask.
+//! A SQL connection with shorthands for tests.
 
 use std::time::{Duration, Instant};
 

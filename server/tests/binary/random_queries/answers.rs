@@ -11,7 +11,7 @@ use crate::common::{Sql, sqlstate_of};
 /// A difference with more rows than this shows only those that the other answer lacks.
 const SHOWN_ROWS_MAX: usize = 12;
 
-/// Errors that depend on neither the plan nor one of our extensions, so Meridian must refuse the statement too.
+/// Errors that depend on neither the plan nor one of our extensions, so Meridian must reject the statement too.
 const REFUSALS: [&str; 9] = [
     sqlstate::INSUFFICIENT_PRIVILEGE,
     sqlstate::AMBIGUOUS_COLUMN,
@@ -60,7 +60,7 @@ impl Answer {
         self.state().is_none_or(|state| REFUSALS.contains(&state))
     }
 
-    /// Any error of the server's meets a refusal: a statement can have several faults, and either may be found first.
+    /// Any server error matches a rejection: a statement can have several faults, and either may be found first.
     pub fn is_met_by(&self, seen: &Self) -> bool {
         match (self.state(), seen.state()) {
             (Some(_), Some(state)) => !state.is_empty() && state != sqlstate::INTERNAL_ERROR,

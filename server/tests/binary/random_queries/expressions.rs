@@ -1,4 +1,4 @@
-//! Random expressions. They do not fail: only constants divide, and texts are not read as numbers.
+//! Random expressions. They do not fail: only constants divide, and strings are not read as numbers.
 
 use super::kinds::Kind;
 use super::select::{Column, Generator, Scope};
@@ -227,7 +227,7 @@ impl Generator {
         }
     }
 
-    /// What subqueries of a query can name.
+    /// The columns that a query's subqueries can name.
     fn visible(scope: &Scope) -> Vec<Column> {
         [scope.own.as_slice(), scope.outer.as_slice()].concat()
     }

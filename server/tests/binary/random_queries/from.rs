@@ -89,7 +89,7 @@ impl Generator {
         Scope { own: self.columns(entries), outer: not_hidden(outer, entries), grouped: None }
     }
 
-    /// How expressions name the entries. A few names are ambiguous, which both servers must refuse.
+    /// How expressions name the entries. A few names are ambiguous, which both servers must reject.
     fn columns(&mut self, entries: &[Entry]) -> Vec<Column> {
         let (prefers_bare, is_careless) = (self.choices.chance(35), self.choices.chance(2));
         let named = |entry: &Entry, text: String| Column {

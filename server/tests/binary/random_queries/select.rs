@@ -1,5 +1,5 @@
-//! Random queries: grouping, windows, set operations, subqueries. What PostgreSQL leaves open is not asked: rows
-//! are compared without order, and LIMIT stands only behind an order by all columns.
+//! Random queries: grouping, windows, set operations, subqueries. Unspecified results are avoided: rows are compared
+//! without order, and LIMIT stands only behind an order by all columns.
 
 use super::choices::Choices;
 use super::kinds::Kind;
@@ -23,11 +23,11 @@ pub struct Column {
     pub stored: Option<(String, &'static str)>,
 }
 
-/// What expressions of a query can name.
+/// The columns that a query's expressions can name.
 #[derive(Clone, Debug, Default)]
 pub struct Scope {
     pub own: Vec<Column>,
-    /// Of the queries around.
+    /// The columns of the enclosing queries.
     pub outer: Vec<Column>,
     /// Whether the query groups: then its columns are what it groups by, and these are what it aggregates.
     pub grouped: Option<Vec<Column>>,

@@ -1,4 +1,4 @@
--- Single rows by key. Each shape occurs three times, since only a kept plan takes the short way.
+-- Single rows by key. Each shape occurs three times, since only a cached plan takes the fast path.
 CREATE TABLE a (id bigint PRIMARY KEY, name text UNIQUE, n int CHECK (n < 1000), at timestamptz);
 INSERT INTO a SELECT g, 'n' || g, g FROM generate_series(1, 40) g;
 CREATE TABLE m (time timestamptz NOT NULL, device text NOT NULL, v float8, PRIMARY KEY (time, device));

@@ -115,7 +115,7 @@ async fn only_a_port_by_default_is_handed_over_to_another_node() {
 }
 
 #[tokio::test]
-async fn calls_beyond_the_limits_of_a_node_wait_or_are_refused() {
+async fn calls_beyond_the_limits_of_a_node_wait_or_are_rejected() {
     let node = Node::start_with(&["--set=sql.message_memory=1MiB", "--set=sql.connections=2"]);
     let client = Client::connect(url(&node)).await.unwrap();
     let impatient = Client::connect(Options::new(url(&node)).retry_for(Duration::ZERO)).await.unwrap();

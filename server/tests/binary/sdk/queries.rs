@@ -75,7 +75,7 @@ async fn a_query_ends_when_it_is_dropped_canceled_or_late() {
 }
 
 #[tokio::test]
-async fn repeated_texts_travel_once_and_arrive_as_plain_columns() {
+async fn repeated_strings_are_sent_once_and_decoded() {
     let (_node, sql, client) = start().await;
     // The third column has the bytes of one run, but not its widths.
     let query = "SELECT repeat('ü', n / 300), CASE n WHEN 700 THEN 'b' ELSE 'a' END, \

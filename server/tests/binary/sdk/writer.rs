@@ -67,7 +67,7 @@ async fn typed_rows_are_stored_as_sql_would_and_results_can_be_written_back() {
 }
 
 #[tokio::test]
-async fn a_value_that_sql_refuses_is_rejected_alone() {
+async fn invalid_value_rejects_only_its_row() {
     let (node, sql, client) = start().await;
     let cases: [(&str, ArrayRef, &str); 11] = [
         ("int2", Arc::new(Int64Array::from(vec![1, 40_000])), "22003"),
