@@ -44,7 +44,7 @@ const SCANS_OPEN_MAX: usize = 1 << 14;
 const CONTROL_MESSAGES_MAX: usize = 64;
 /// Room in the inbox for requests of the replication lane that have not begun yet.
 const REPLICATION_MESSAGES_MAX: usize = 64;
-/// Longest wait for room in the mailbox before a request is refused.
+/// Longest wait for room in the mailbox before a request is rejected.
 const ROOM_WAIT: Duration = Duration::from_secs(5);
 /// Shares of the core for the write lane, and as many for scans.
 const LANE_SHARES: usize = 1000;
@@ -213,7 +213,7 @@ where
 }
 
 /// Ends the process: its memory or disk can no longer be trusted. Other nodes take over the chunks of which they have
-/// copies.
+/// replicas.
 pub fn end_process(reason: &str) -> ! {
     error!(reason, "ending the process");
     eprintln!("meridian: {reason}");
@@ -345,7 +345,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
         })
     }
 
-    /// Refuses new requests, waits for the running ones, then runs `close` on the shard and ends its thread.
+    /// Rejects new requests, waits for the running ones, then runs `close` on the shard and ends its thread.
     pub async fn stop<F, Fut>(&self, patience: Duration, close: F)
     where
         F: FnOnce(S) -> Fut + Send + 'static,
@@ -359,7 +359,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
             self.close_rooms();
         };
         if tokio::time::timeout(patience, drained).await.is_err() {
-            info!(%shard, "requests still run; stopping all the same");
+            info!(%shard, "stopping shard with requests still running");
             self.close_rooms();
         }
         let closed = self.call(Lane::Control, |owned| async {
@@ -378,7 +378,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
         }
     }
 
-    /// Refuses new requests from now on. A scan that gave up its place does not get another.
+    /// Rejects new requests from now on. A scan that gave up its place does not get another.
     fn close_rooms(&self) {
         for room in [&self.0.writes, &self.0.scans, &self.0.tiered_scans, &self.0.scans_open] {
             room.close();
@@ -501,7 +501,7 @@ fn panicked(shard: ShardId, lane: Lane, panic: &(dyn Any + Send)) -> Refusal {
     lost(lane, format!("shard {shard} failed: {reason}"))
 }
 
-/// The refusal for a request that may or may not have run.
+/// The rejection for a request that may or may not have run.
 fn lost(lane: Lane, reason: String) -> Refusal {
     match lane {
         Lane::Write | Lane::Replication => Refusal::OutcomeUnknown(reason),
@@ -603,7 +603,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_full_mailbox_is_answered_not_buffered() {
+    async fn a_full_mailbox_rejects_requests() {
         let handle = counter().await;
         let (release, released) = flume::bounded::<()>(0);
         let mut waiting = Vec::new();
@@ -634,7 +634,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_scan_without_a_place_waits_its_turn_and_is_not_refused() {
+    async fn scans_queue_for_a_slot() {
         let handle = counter().await;
         let (release, released) = flume::bounded::<()>(0);
         let mut running = Vec::new();
@@ -650,7 +650,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn any_number_of_scans_that_left_their_places_holds_up_nobody() {
+    async fn paused_scans_block_no_other_scan() {
         let handle = counter().await;
         let (release, released) = flume::bounded::<()>(0);
         let mut unread = Vec::new();

@@ -57,7 +57,7 @@ struct Change {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Picking,
-    /// The chunks are read again, in search of twins that were not picked.
+    /// The chunks are read again, in search of duplicate rows that were not picked.
     Sparing,
     Done,
 }

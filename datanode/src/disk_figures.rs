@@ -1,4 +1,4 @@
-//! The size of the disk under the data folder. Heartbeats report it, and the defaults of some limits follow it.
+//! The size of the disk under the data directory. Heartbeats report it, and the defaults of some limits follow it.
 
 use std::io;
 use std::path::Path;

@@ -22,8 +22,8 @@ pub async fn after_wait(
     if floor.is_none() { Ok(None) } else { roles.timestamp().await.map(Some) }
 }
 
-/// Has the chunk promise that the write commits above `floor` (R12). The write's snapshot cannot carry the floor,
-/// since it says which rows a deletion has seen.
+/// Has the chunk promise that the write commits above `floor` (R12). The write's snapshot cannot carry the floor, since
+/// it says which rows a tombstone has seen.
 pub async fn raise(shard: &Shard, write: &Write, floor: Option<Ts>) -> Result<(), Refusal> {
     let Some(snapshot) = floor else { return Ok(()) };
     if !shard.has_write(write)? {

@@ -22,7 +22,7 @@ pub struct Gate {
     is_sealed: bool,
 }
 
-/// A writer's pass through the gate, held until its rows are durable or refused.
+/// A writer's pass through the gate, held until its rows are durable or rejected.
 pub type Pass = OwnedRwLockReadGuard<Gate>;
 
 impl Gate {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_sealed_chunk_takes_no_writer_of_its_epoch_and_those_of_the_next() {
+    async fn a_seal_blocks_writers_only_in_its_epoch() {
         let gates = Gates::default();
         let gate = gates.gate(ChunkId(7));
         assert!(gates.enter(at(3)).await.is_ok());
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_gate_opens_only_when_the_last_one_has_looked() {
+    async fn a_gate_reopens_after_the_last_check() {
         let gates = Gates::default();
         let gate = gates.gate(ChunkId(7));
         gate.write().await.close(Epoch(3));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_closes_waits_for_the_writers_inside() {
+    async fn closing_a_gate_waits_for_running_writers() {
         let gates = Gates::default();
         let pass = gates.enter(at(3)).await.unwrap();
         let gate = gates.gate(ChunkId(7));

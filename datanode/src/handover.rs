@@ -1,5 +1,5 @@
-//! Hands chunks over to their backups (R42): all before an orderly stop, and some when their preferred node is back.
-//! A chunk goes when no transaction has locks in it, since a new primary has none.
+//! Hands chunks over to their in-sync replicas (R42): all before an orderly stop, and some when their preferred node is
+//! back. A chunk goes when no transaction has locks in it, since a new primary has none.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const ORDERS_END: Duration = Duration::from_secs(3);
 /// Pause before each round. Nodes that were told to stop together learn of one another in the first pause.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
-/// Most chunks of a round. Their new primaries take office at the same time, and writes wait for that.
+/// Most chunks of a round. Their new primaries are promoted at the same time, and writes wait for that.
 const CHUNKS_MAX: usize = 1024;
 
 pub struct Handover {
@@ -66,7 +66,7 @@ impl Handover {
                 let chunks: Vec<ChunkId> = order.chunks.into_iter().take(CHUNKS_MAX).map(ChunkId).collect();
                 let peers = self.answering(order.nodes.into_iter().map(NodeId)).await;
                 if let Err(error) = self.round(&mut rounds, &chunks, peers).await {
-                    debug!(%error, "chunks are not given back yet");
+                    debug!(%error, "could not hand chunks back to their preferred node");
                 }
                 sleep(ROUND_PAUSE).await;
                 let Ok(Some(next)) = timeout(ORDERS_END, orders.recv()).await else { break };
@@ -83,7 +83,7 @@ impl Handover {
         self.propose(Occasion::Stopping, Vec::new(), Vec::new()).await.map(|()| true)
     }
 
-    /// Prepares a stop. Waits until `deadline` for transactions, for scans, and for followers that are catching up.
+    /// Prepares a stop. Waits until `deadline` for transactions, for scans, and for replicas that are catching up.
     pub async fn stop(&self, deadline: Instant) -> Result<(), Refusal> {
         if !self.begin_stop().await? {
             return Ok(());

@@ -1,5 +1,5 @@
-//! The identity of a data folder. The file `identity` names the cluster and the node that it belongs to, and counts the
-//! node's starts. The file `lock` is locked while a process uses the folder.
+//! The identity of a data directory. The file `identity` names the cluster and the node that it belongs to, and counts
+//! the node's starts. The file `lock` is locked while a process uses the directory.
 //!
 //! `identity` is one record of `meridian_proto::frame`, replaced as a whole.
 //!
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use meridian_proto::frame::{self, FrameError};
 use meridian_proto::{ClusterId, Incarnation, NodeId};
 
-/// Version of the folder's layout. A newer one is refused by name.
+/// Version of the directory's layout. A newer one is rejected by name.
 pub const FORMAT_VERSION: u32 = 1;
 
 const IDENTITY_FILE: &str = "identity";
@@ -20,38 +20,38 @@ const IDENTITY_FILE_NEW: &str = "identity.new";
 const LOCK_FILE: &str = "lock";
 const RECORD_TYPE: u8 = 1;
 const PAYLOAD_BYTES: usize = 38;
-/// Advice for a damaged folder.
-pub(crate) const REMEDY: &str = "; if other nodes have its rows or they are not needed, start with an empty folder";
+/// Advice for a damaged directory.
+pub(crate) const REMEDY: &str = "; if other nodes have its rows or they are not needed, start with an empty directory";
 
 /// The contents of the identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// Incarnation of the process that uses the folder now.
+    /// Incarnation of the process that uses the directory now.
     pub incarnation: Incarnation,
-    /// Number of shards over which the folder's files are spread. It never changes: chunks do not move between shards
-    /// when the number of cores does.
+    /// Number of shards over which the directory's files are spread. It never changes: chunks do not move between
+    /// shards when the number of cores does.
     pub shards: u16,
 }
 
-/// Why a folder cannot be used. Nothing in it was changed.
+/// Why a directory cannot be used. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    #[error("data folder {} is in use by another process", .0.display())]
+    #[error("data directory {} is in use by another process", .0.display())]
     InUse(PathBuf),
-    #[error("data folder {} belongs to cluster {found}, not to {expected}", path.display())]
+    #[error("data directory {} belongs to cluster {found}, not to {expected}", path.display())]
     OtherCluster { path: PathBuf, found: ClusterId, expected: ClusterId },
-    #[error("data folder {} belongs to node {found}, not to node {expected}", path.display())]
+    #[error("data directory {} belongs to node {found}, not to node {expected}", path.display())]
     OtherNode { path: PathBuf, found: NodeId, expected: NodeId },
     #[error(
-        "data folder {} has format version {found}; this release reads versions up to {FORMAT_VERSION}",
+        "data directory {} has format version {found}; this release reads versions up to {FORMAT_VERSION}",
         path.display()
     )]
     NewerFormat { path: PathBuf, found: u32 },
     #[error("{} is damaged: {reason}{REMEDY}", path.display())]
     Damaged { path: PathBuf, reason: String },
-    #[error("data folder {} holds data but no file `{IDENTITY_FILE}`{REMEDY}", .0.display())]
+    #[error("data directory {} holds data but no file `{IDENTITY_FILE}`{REMEDY}", .0.display())]
     Missing(PathBuf),
     #[error("could not {action} {}: {error}", path.display())]
     Io { action: &'static str, path: PathBuf, error: io::Error },
@@ -59,7 +59,7 @@ pub enum IdentityError {
     Full { action: &'static str, path: PathBuf },
 }
 
-/// A data folder that is locked by this process until it is dropped.
+/// A data directory that is locked by this process until it is dropped.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
@@ -68,7 +68,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Creates the folder if it is missing, and locks it.
+    /// Creates the directory if it is missing, and locks it.
     pub fn lock(path: &Path) -> Result<Self, IdentityError> {
         fs::create_dir_all(path).map_err(io_error("create", path))?;
         let lock_path = path.join(LOCK_FILE);
@@ -86,12 +86,12 @@ impl Folder {
         &self.path
     }
 
-    /// Reads the identity; `None` for a new folder.
+    /// Reads the identity; `None` for a new directory.
     pub fn read(&self) -> Result<Option<Identity>, IdentityError> {
         read(&self.path)
     }
 
-    /// Like [`Self::read`], but refuses a folder of another cluster or node.
+    /// Like [`Self::read`], but rejects a directory of another cluster or node.
     pub fn check(&self, cluster: ClusterId, node: NodeId) -> Result<Option<Identity>, IdentityError> {
         let Some(found) = self.read()? else { return Ok(None) };
         let path = || self.path.clone();
@@ -104,7 +104,7 @@ impl Folder {
         Ok(Some(found))
     }
 
-    /// Refuses a folder in which a shard has no log. That shard would start as a new one, with empty chunks.
+    /// Rejects a directory in which a shard has no log. That shard would start as a new one, with empty chunks.
     pub fn check_logs(&self, shards: u16) -> Result<(), IdentityError> {
         for path in (0..shards).map(|shard| self.path.join(format!("shard-{shard}/wal"))) {
             let is_missing = match fs::read_dir(&path) {
@@ -118,10 +118,10 @@ impl Folder {
         Ok(())
     }
 
-    /// Begins a new incarnation of `node`. Refuses a folder of another node; otherwise increments the incarnation
+    /// Begins a new incarnation of `node`. Rejects a directory of another node; otherwise increments the incarnation
     /// durably (R3).
     ///
-    /// `shards` is used for a new folder only.
+    /// `shards` is used for a new directory only.
     pub fn begin(&self, cluster: ClusterId, node: NodeId, shards: u16) -> Result<Identity, IdentityError> {
         let new = Identity { cluster, node, incarnation: Incarnation(0), shards };
         let found = self.check(cluster, node)?.unwrap_or(new);
@@ -131,7 +131,7 @@ impl Folder {
     }
 }
 
-/// Replaces a file of the folder as a whole, and returns once that is durable.
+/// Replaces a file of the directory as a whole, and returns once that is durable.
 pub(crate) fn replace(folder: &Path, name: &str, bytes: &[u8]) -> Result<(), IdentityError> {
     let (new, path) = (folder.join(format!("{name}.new")), folder.join(name));
     let mut file = File::create(&new).map_err(io_error("create", &new))?;
@@ -142,7 +142,7 @@ pub(crate) fn replace(folder: &Path, name: &str, bytes: &[u8]) -> Result<(), Ide
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(io_error("sync", folder))
 }
 
-/// Reads the identity of a folder; `None` if the folder is new or missing. Changes nothing.
+/// Reads the identity of a directory; `None` if the directory is new or missing. Changes nothing.
 pub fn read(folder: &Path) -> Result<Option<Identity>, IdentityError> {
     let path = folder.join(IDENTITY_FILE);
     match fs::read(&path) {
@@ -152,7 +152,7 @@ pub fn read(folder: &Path) -> Result<Option<Identity>, IdentityError> {
     }
 }
 
-/// Refuses a folder that has files of ours but no identity. Its identity file was lost.
+/// Rejects a directory that has files of ours but no identity. Its identity file was lost.
 fn check_empty(folder: &Path) -> Result<(), IdentityError> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_used_by_one_process() {
+    fn a_data_directory_is_locked_by_one_process() {
         let folder = tempfile::tempdir().unwrap();
         let held = Folder::lock(folder.path()).unwrap();
         assert!(matches!(Folder::lock(folder.path()), Err(IdentityError::InUse(_))));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_folder_is_refused_by_name() {
+    fn a_foreign_data_directory_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let held = Folder::lock(folder.path()).unwrap();
         held.begin(CLUSTER, NODE, 4).unwrap();
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_identity_is_told_from_a_new_folder() {
+    fn a_lost_identity_differs_from_a_new_directory() {
         let folder = tempfile::tempdir().unwrap();
         let held = Folder::lock(folder.path()).unwrap();
         assert_eq!(held.read().unwrap(), None);

@@ -26,7 +26,7 @@ use crate::service::{Inner, Service};
 pub struct ImagesService {
     service: Arc<Inner>,
     locations: Locations,
-    /// The node's own folder.
+    /// The node's own directory.
     directory: PathBuf,
 }
 

@@ -1,5 +1,5 @@
 //! A write that checks its own keys: its shard locks them, searches them and appends the rows in one job (R46).
-//! Anything but free keys refuses the write. Its gateway then starts over, with requests that can wait and explain.
+//! Anything but free keys rejects the write. Its gateway then starts over, with requests that can wait and explain.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,20 +1,20 @@
 //! A data node.
 //!
-//! [`DataNode`] locks its folder (`identity`), starts a shard per core (`bridge`) and announces its new incarnation to
-//! meta. Then its `service` answers requests. It parses a request and waits for the catalog version under which the
-//! request was made. It takes office for a chunk on the chunk's first use (`replica_roles`), and passes the work to the
+//! [`DataNode`] locks its directory (`identity`), starts a shard per core (`bridge`) and announces its new incarnation
+//! to meta. Then its `service` answers requests. It parses a request and waits for the catalog version under which the
+//! request was made. It promotes a replica on the chunk's first use (`replica_roles`), and passes the work to the
 //! chunk's shard. Reads run a fragment there (`scan`); maintenance rewrites whole chunks (`maintenance`). A chunk is
-//! sealed before the catalog removes it (`seal`). A dropped chunk reports its decisions before its files are deleted
-//! (`retire`). Transactions that gateways leave open are ended (`renewals`, `settle`); until then they may hold
-//! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists.
-//! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
+//! sealed before the catalog removes it (`seal`). A dropped chunk reports its commit records before its files are
+//! deleted (`retire`). Transactions that gateways leave open are ended (`renewals`, `settle`); until then they may hold
+//! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists. An UPDATE
+//! or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
 //! Shards read old chunks from the `tier`; `tiering` moves them there, and deletes the objects that nobody needs.
-//! Before an orderly stop, the `handover` gives the chunks to their backups.
-//! Shards learn of the tables' keys from `indexes`. They check keys in a write (`key_checks`) or after a request for
-//! locks (`key_searches`). Tables without series columns get some by `series_proposals`.
-//! All of them see the catalog through `lineage`, which refuses one that is older than the folder has `seen`.
-//! It also keeps the `stored_view`, from which a `recovery` makes the catalog again when the meta group is lost.
+//! Before an orderly stop, the `handover` gives the chunks to their in-sync replicas. Shards learn of the tables' keys
+//! from `indexes`. They check keys in a write (`key_checks`) or after a request for locks (`key_searches`). Tables
+//! without series columns get some by `series_proposals`. All of them see the catalog through `lineage`, which rejects
+//! one that is older than the directory has `seen`. It also keeps the `stored_view`, from which a `recovery` makes the
+//! catalog again when the meta group is lost.
 //!
 //! Modules in order; each uses only those above it.
 

@@ -1,5 +1,5 @@
-//! Keeps a data node on one history of the catalog (R15). A catalog from an older copy of the access nodes' folders
-//! lacks chunks, and gives their ids and timestamps a second time. The node would delete or mix up rows under it.
+//! Keeps a data node on one catalog timeline (R15). A catalog from an older copy of the access nodes' directories lacks
+//! chunks, and reuses their ids and timestamps. The node would delete or mix up rows under it.
 //!
 //! Every view passes through here. The node gets it only if it continues the last one, and only once that is on disk.
 //! A catalog that stays behind sends no view, so each leader is also asked. Only a confirmed leader answers, since
@@ -41,7 +41,7 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// Follows `source` from the catalog `seen`, which is the one in the folder.
+    /// Follows `source` from the catalog `seen`, which is the one in the directory.
     pub fn start(source: &CatalogWatch, folder: &Path, seen: Seen, failures: Failures) -> Result<Self, IdentityError> {
         let (files, source) = ((SeenFile::open(folder)?, ViewFile::new(folder)), source.subscribe());
         let (accepted, views) = watch::channel(Arc::default());
@@ -98,7 +98,7 @@ async fn relay(
             Some(Ok(())) => retry_at = None,
             // A recovery sees from `seen` that the file lags, and does not rely on it.
             Some(Err(error)) => {
-                warn!(%error, "the view of the catalog is not stored");
+                warn!(%error, "could not store the catalog view");
                 retry_at = Some(Instant::now() + STORE_AGAIN);
             }
             None => {}
@@ -106,7 +106,7 @@ async fn relay(
         match saved {
             Ok(()) => {}
             // A full disk takes no rows either, and only a newer view can free space.
-            Err(error @ IdentityError::Full { .. }) => warn!(%error, "the version of the catalog is not noted"),
+            Err(error @ IdentityError::Full { .. }) => warn!(%error, "could not store the catalog version"),
             Err(error) => return error.to_string(),
         }
         accepted.send_replace(view);
@@ -118,7 +118,7 @@ fn seen_in(view: &CatalogView) -> Seen {
     Seen { version: view.version(), era: view.era_at(view.version()) }
 }
 
-/// Checks that a catalog of `version` continues `seen`. `era` is that catalog's era at the version of `seen`.
+/// Checks that a catalog of `version` continues `seen`. `era` is that catalog's timeline at the version of `seen`.
 fn check(seen: Seen, version: CatalogVersion, era: StartMark) -> Result<(), OlderCatalog> {
     let own = seen.version;
     if version < own {
@@ -134,7 +134,7 @@ fn check_answer(seen: Seen, answer: &wire::LineageResponse) -> Result<(), OlderC
     check(seen, CatalogVersion(answer.version), StartMark(answer.era))
 }
 
-/// Checks the leader's catalog at the start of a node, before its folder is changed. Waits for a leader without a
+/// Checks the leader's catalog at the start of a node, before its directory is changed. Waits for a leader without a
 /// limit, and returns the highest id that a chunk has had.
 pub async fn check_leader(cluster: &Cluster, seen: Seen) -> Result<ChunkId, OlderCatalog> {
     loop {
@@ -184,7 +184,7 @@ struct Stored {
     epoch: Epoch,
 }
 
-/// Checks the catalog by the node's chunks, for a folder of a release that noted no catalog.
+/// Checks the catalog by the node's chunks, for a directory of a release that noted no catalog.
 pub async fn check_chunks(
     cluster: &Cluster,
     shards: &[ShardHandle<Shard>],
@@ -194,7 +194,7 @@ pub async fn check_chunks(
         let view = cluster.confirmed_view(Instant::now() + ASK_WAIT);
         match futures::try_join!(view, futures::future::try_join_all(shards.iter().map(stored_on))) {
             Ok(both) => break both,
-            Err(error) => debug!(%error, "the chunks are not compared with the catalog yet"),
+            Err(error) => debug!(%error, "could not check local chunks against the catalog yet"),
         }
         tokio::time::sleep(ASK_PAUSE).await;
     };
@@ -210,7 +210,7 @@ async fn stored_on(shard: &ShardHandle<Shard>) -> Result<Vec<Stored>, Refusal> {
     shard.call(Lane::Control, list).await
 }
 
-/// Why a chunk cannot stem from the history of `view`, if it cannot.
+/// Why a chunk cannot stem from the timeline of `view`, if it cannot.
 fn evidence_in(Stored { chunk, table, epoch }: Stored, view: &CatalogView, last_chunk: ChunkId) -> Option<String> {
     if chunk > last_chunk {
         return Some(format!("it has never had chunk {chunk}, which the node holds"));
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
     use crate::seen;
 
-    /// A view of `version` with eras of (first version, mark).
+    /// A view of `version` with timelines of (first version, nonce).
     fn view(version: u64, eras: &[(u64, u64)]) -> Arc<CatalogView> {
         let era =
             |(first, mark): &(u64, u64)| CatalogObject::Setting(era::setting(CatalogVersion(*first), StartMark(*mark)));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lagging_view_waits_a_newer_one_is_on_disk_first_and_another_history_is_refused() {
+    async fn views_are_stored_first_and_stay_on_one_timeline() {
         let folder = tempfile::tempdir().unwrap();
         let (source, views) = watch::channel(view(3, &[(1, 7)]));
         let (failures, mut failed) = watch::channel(None);

@@ -17,7 +17,7 @@ use crate::request::{ChunkRef, LockCall};
 use crate::service::Inner;
 use crate::turns::Turn;
 
-/// Interval at which a lock on a whole chunk looks whether its stages are decided.
+/// Interval at which a lock on a whole chunk looks whether its write intents are decided.
 const STAGES_PAUSE: Duration = Duration::from_millis(5);
 
 /// Longest wait for locked rows by a write that is a whole transaction.
@@ -71,7 +71,7 @@ impl Inner {
             (call.wanted, call.rows) = self.pending.locks((transaction, chunk.chunk, id))?;
         }
         let deadline = Instant::now() + call.wait;
-        // The stages are awaited first: their transactions may need further locks to finish.
+        // The write intents are awaited first: their transactions may need further locks to finish.
         let mut locked =
             if call.wanted.all { self.wait_for_stages(local, transaction, deadline).await? } else { Locked::Yes };
         if locked == Locked::Yes {
@@ -120,7 +120,7 @@ impl Inner {
         }
     }
 
-    /// Takes the locks of a write that is a whole transaction, if they are free and it has its turn.
+    /// Takes the locks of a write that is a whole transaction, if they are free and it is first in the lock queue.
     pub(crate) async fn lock_for(
         &self,
         write: &Write,
@@ -137,8 +137,8 @@ impl Inner {
         }))
     }
 
-    /// Waits for the other transactions that have a stage in the chunk now. Inserts into a table without keys hold no
-    /// locks, but a schema change must see their rows (R17).
+    /// Waits for the other transactions that have a write intent in the chunk now. Inserts into a table without keys
+    /// hold no locks, but a schema change must see their rows (R17).
     async fn wait_for_stages(
         &self,
         local: &LocalChunk,
@@ -180,8 +180,8 @@ impl Inner {
         transactions.into_iter().for_each(|transaction| self.locks.release(transaction));
     }
 
-    /// Releases the locks of transactions whose gateway is silent (R13). A transaction with an undecided stage keeps
-    /// its locks: its commit may be on the way to the holder, and its keys would then exist twice (R21).
+    /// Releases the locks of transactions whose gateway is silent (R13). A transaction with an undecided write intent
+    /// keeps its locks: its commit record may be on its way, and its keys would then exist twice (R21).
     pub(crate) fn unlock_silent(&self, staged: &HashSet<TransactionId>, now: Instant) {
         let silent = self.locks.holders().into_iter().filter(|(id, since)| self.renewals.is_silent(*id, *since, now));
         self.unlock(silent.map(|(transaction, _)| transaction).filter(|id| !staged.contains(id)));

@@ -26,7 +26,7 @@ pub struct Locks {
 /// The transactions that get no locks in a chunk, while the chunk is handed over (R42).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Closed {
-    /// Those without a lock on this node. The others may need further locks to end.
+    /// Transactions without a lock on this node. The others may need further locks to end.
     ToNewcomers,
     ToAll,
 }
@@ -176,7 +176,7 @@ impl Locks {
         self.lock().holds(chunk, transaction)
     }
 
-    /// Notes that this node leads the chunk. If another one did before, each undecided stage locks the whole chunk.
+    /// Notes that this node leads the chunk. If another one did before, each write intent locks the whole chunk.
     pub fn lead(&self, chunk: ChunkId, stages: Vec<TransactionId>) {
         if self.led.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk) {
             let mut table = self.lock();
@@ -215,7 +215,7 @@ impl Locks {
         self.lock().presumed().clone()
     }
 
-    /// Releases the presumed lock of a stage that is decided.
+    /// Releases the presumed lock of a write intent that is decided.
     pub fn end_stage(&self, chunk: ChunkId, transaction: TransactionId) {
         if self.lock().release_presumed(chunk, transaction) {
             self.released.notify_waiters();

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_by_the_settings_or_else_by_the_space_key() {
+    fn compression_order_follows_settings_or_space_key() {
         let order = |settings: Compression| {
             let table = table(Some(settings));
             let order = order_of(&table, table.hypertable().unwrap()).unwrap();

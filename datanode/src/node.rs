@@ -1,5 +1,5 @@
-//! The life of a data node: it locks its folder, starts its shards, announces its new incarnation to meta, and serves
-//! until it is shut down.
+//! The life of a data node: it locks its directory, starts its shards, announces its new incarnation to meta, and
+//! serves until it is shut down.
 
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
@@ -65,7 +65,7 @@ pub struct DataNodeOptions {
     pub address: String,
     /// The name that the user gave the node, for logs.
     pub name: String,
-    /// Number of shards; 0 for one per core. A folder that was used before keeps its number.
+    /// Number of shards; 0 for one per core. A directory that was used before keeps its number.
     pub shards: u16,
     pub event_loop: LoopChoice,
     pub cluster: Cluster,
@@ -78,7 +78,7 @@ pub struct DataNodeOptions {
     pub history: Option<Duration>,
     /// Age from which compression merges commit timestamps, if the history is shorter (R38).
     pub commit_history: Duration,
-    /// Memory for a shard's deletions until their purge; `None` for the engine's default.
+    /// Memory for a shard's tombstones until their purge; `None` for the engine's default.
     pub deletion_bytes_max: Option<usize>,
     /// Age at which rows are flushed; `None` for the engine's default.
     pub flush_age: Option<Duration>,
@@ -90,7 +90,7 @@ pub struct DataNodeOptions {
     pub rewrite_bytes_max: Option<usize>,
     /// Memory for cached pages of a shard's segments; `None` for the engine's default.
     pub page_cache_bytes_max: Option<usize>,
-    /// Longest wait of a write or a scan for memory before it is refused; `None` for the engine's default.
+    /// Longest wait of a write or a scan for memory before it is rejected; `None` for the engine's default.
     pub memory_wait: Option<Duration>,
     /// Pause between heartbeats.
     pub heartbeat: Duration,
@@ -112,8 +112,8 @@ pub enum DataNodeError {
     /// The node could not take the first views of the catalog.
     #[error("{0}")]
     Lineage(String),
-    /// The catalog refuses this start of the node.
-    #[error("the catalog refused the start of node {node}: {refusal}")]
+    /// The catalog rejects this start of the node.
+    #[error("the catalog rejected the start of node {node}: {refusal}")]
     Refused { node: NodeId, refusal: Refusal },
 }
 
@@ -135,7 +135,7 @@ pub struct DataNode {
     failed: watch::Receiver<Option<String>>,
     // Running requests need views until the shards have closed.
     _lineage: Lineage,
-    // Keeps the folder locked as long as the node lives.
+    // Keeps the directory locked as long as the node lives.
     folder: Folder,
 }
 
@@ -155,7 +155,7 @@ impl DataNode {
             tier.clear_cache().await;
         }
         if options.shards != 0 && options.shards != identity.shards {
-            warn!(wanted = options.shards, kept = identity.shards, "the folder keeps its number of shards");
+            warn!(wanted = options.shards, kept = identity.shards, "the data directory keeps its number of shards");
         }
         let failures = Failures::default();
         let (lineage, version) = match enter(&mut options, &identity, log_end, seen, &failures).await {
@@ -240,13 +240,13 @@ impl DataNode {
         let has_peers = move || catalog.current().data_nodes().any(|other| other.id != node);
         let failed = failures.subscribe();
         let replicating = keep(&failures, "replication", Arc::clone(&replication).serve_writes());
-        let tending = tier.map(|tier| keep(&failures, "care of the tier", service.clone().tend_tier(tier, history)));
+        let tending = tier.map(|tier| keep(&failures, "tier maintenance", service.clone().tend_tier(tier, history)));
         let mut tasks = vec![
             keep(&failures, "watchdog", Arc::clone(&watchdog).run(has_peers)),
             keep(&failures, "repairs", Arc::clone(&replication).repair()),
             keep(&failures, "heartbeats", reporter.run()),
             keep(&failures, "handovers", Arc::clone(&handover).follow_orders(orders)),
-            keep(&failures, "end of transactions", service.clone().settle_for_ever()),
+            keep(&failures, "intent resolution", service.clone().settle_for_ever()),
             keep(&failures, "removal of chunks", Sweeper { node, cluster: cluster.clone(), roles, sweep }.run()),
             tokio::spawn(watch_catalog(cluster, node, incarnation, failures)),
         ];
@@ -326,7 +326,7 @@ impl DataNode {
         self.identity.incarnation
     }
 
-    /// Number of the folder's shards. It may differ from the configured number.
+    /// Number of the directory's shards. It may differ from the configured number.
     #[must_use]
     pub fn shard_count(&self) -> u16 {
         self.identity.shards
@@ -356,12 +356,12 @@ impl DataNode {
     pub fn hand_over(&self, drain: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Err(error) = self.handover.stop(Instant::now() + drain).await {
-                info!(%error, "the meta group has not noted this stop");
+                info!(%error, "could not announce the stop to the meta group");
             }
         })
     }
 
-    /// Refuses new requests, waits for running ones, and closes the shards. Acknowledged writes are already on disk.
+    /// Rejects new requests, waits for running ones, and closes the shards. Acknowledged writes are already on disk.
     pub async fn shutdown(self) {
         self.service.drain();
         self.replication.drain();
@@ -386,7 +386,7 @@ fn keep(failures: &Failures, name: &'static str, part: impl Future<Output = ()> 
 }
 
 /// Reports a failure when the catalog no longer lists this process as the node. Such a process could serve nothing and
-/// would only keep its folder locked.
+/// would only keep its directory locked.
 async fn watch_catalog(cluster: Cluster, node: NodeId, incarnation: Incarnation, failures: Failures) {
     let mut views = cluster.catalog.subscribe();
     loop {
@@ -416,8 +416,8 @@ fn wanted_shards(shards: u16) -> u16 {
 /// The running shards, and the worst end that one of their logs had.
 type Started = (Vec<ShardHandle<Shard>>, LogEnd);
 
-/// Opens the shards and counts the start. A new folder gets its identity first, since files without one could not be
-/// assigned to any node. A folder in use is counted last, so that a start that fails on its files leaves it unchanged.
+/// Opens the shards and counts the start. A new directory gets its identity first, since files without one would belong
+/// to no node. A directory in use is counted last, so that a start that fails on its files leaves it unchanged.
 async fn begin(
     folder: &Folder,
     seen: Seen,
@@ -451,7 +451,7 @@ async fn begin(
     }
 }
 
-/// Limits the node to the views of its own history (R15), and announces it.
+/// Limits the node to the views of its own timeline (R15), and announces it.
 async fn enter(
     options: &mut DataNodeOptions,
     identity: &Identity,

@@ -40,12 +40,12 @@ const SILENCE_HEARTBEATS: u32 = 4;
 /// Interval at which the node decides whether to send heartbeats.
 const SILENCE_LOOK: Duration = Duration::from_millis(250);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// Pause between sweeps. Catalog changes come in bursts, and deleting old copies is not urgent.
+/// Pause between sweeps. Catalog changes come in bursts, and deleting old replicas is not urgent.
 const SWEEP_PAUSE: Duration = Duration::from_secs(5);
 /// Longest time for which a replica that has moved away is kept for running scans.
 const READERS_WAIT: Duration = Duration::from_secs(600);
 const CONFIRM_WAIT: Duration = Duration::from_secs(10);
-/// Reports queued for sending. A newer report replaces a queue of old ones.
+/// Heartbeats queued for sending. A newer heartbeat replaces a queue of old ones.
 const REPORTS_MAX: usize = 2;
 
 /// Sends heartbeats to the leader of the meta group for as long as the node runs.
@@ -55,7 +55,7 @@ pub struct Reporter {
     pub cluster_id: ClusterId,
     pub cluster: Cluster,
     pub heartbeat: Duration,
-    /// The data folder, for its disk's figures.
+    /// The data directory, for its disk's figures.
     pub directory: PathBuf,
     /// Notified when meta orders a chunk to be removed.
     pub sweep: Arc<Notify>,
@@ -67,7 +67,7 @@ pub struct Reporter {
     pub failures: Failures,
 }
 
-/// The part of a report that comes from the shards. It is gathered apart, so that a busy shard delays no heartbeat.
+/// The part of a heartbeat that comes from the shards. It is gathered apart, so that a busy shard delays none.
 #[derive(Clone, Default)]
 pub struct Observed {
     is_full: bool,
@@ -160,7 +160,7 @@ impl Reporter {
         loop {
             if let Some(address) = self.cluster.meta.pick_member() {
                 if let Err(status) = self.report_to(&address).await {
-                    debug!(address, error = %status.message(), "heartbeats not taken here");
+                    debug!(address, error = %status.message(), "meta member did not accept heartbeats");
                 }
                 self.cluster.meta.forget_leader(&address);
             }
@@ -168,9 +168,9 @@ impl Reporter {
         }
     }
 
-    /// Sends reports to one member until it stops answering.
+    /// Sends heartbeats to one member until it stops answering.
     async fn report_to(&self, address: &str) -> Result<(), Status> {
-        // Each report waits for the member's previous answer. A node that receives nothing must count as dead.
+        // Each heartbeat waits for the member's previous answer. A node that receives nothing must count as dead.
         let (sender, receiver) = mpsc::channel(REPORTS_MAX);
         let mut client = self.cluster.meta.client(address);
         let call = client.report(ReceiverStream::new(receiver));
@@ -206,10 +206,10 @@ impl Reporter {
                 },
                 _ = heartbeat.tick() => {
                     if heard.elapsed() > silence_max {
-                        return Err(Status::deadline_exceeded("no sign of life"));
+                        return Err(Status::deadline_exceeded("no heartbeat response"));
                     }
                     if std::mem::take(&mut is_answered) {
-                        // If the queue is full, the report in it will do.
+                        // If the queue is full, the heartbeat in it will do.
                         let _ = sender.try_send(self.report());
                     }
                 }
@@ -238,7 +238,7 @@ impl Reporter {
 
     fn report(&self) -> wire::NodeReport {
         let disk = disk_figures(&self.directory).unwrap_or_else(|error| {
-            warn!(%error, "disk figures not known");
+            warn!(%error, "could not read disk usage");
             DiskFigures::default()
         });
         let view = self.cluster.catalog.current();
@@ -275,7 +275,7 @@ fn is_replaceable(view: &CatalogView, node: NodeId) -> bool {
     }
 }
 
-/// Deletes copies of chunks that the catalog no longer lists.
+/// Deletes replicas that the catalog no longer lists.
 pub struct Sweeper {
     pub node: NodeId,
     pub cluster: Cluster,
@@ -293,7 +293,7 @@ impl Sweeper {
         let mut moved = Moved::new();
         loop {
             let is_rest = self.sweep_once(&mut moved).await.unwrap_or_else(|error| {
-                warn!(%error, "chunks that are no more were not removed; trying again later");
+                warn!(%error, "could not remove obsolete replicas; will retry");
                 true
             });
             tokio::time::sleep(SWEEP_PAUSE).await;
@@ -327,7 +327,7 @@ impl Sweeper {
         let (_, version) = self.cluster.meta.timestamp(deadline).await?;
         let view = self.cluster.catalog.wait_for(version, deadline).await?;
         for (shard, chunk) in gone {
-            // A repair may find the remaining copy rotten, so these files stay until it has succeeded.
+            // A repair may find the remaining replica corrupt, so these files stay until it has succeeded.
             let is_in_repair = view.chunk(chunk).is_some_and(|known| known.in_sync.len() < known.wanted.len());
             if self.is_listed(&view, chunk) || is_in_repair {
                 continue;
@@ -364,7 +364,7 @@ impl Sweeper {
         };
         if shard.call(Lane::Write, remove).await? {
             self.roles.forget(chunk);
-            info!(task = "chunk removal", %chunk, "removed a chunk that the catalog lists no more");
+            info!(task = "chunk removal", %chunk, "removed a chunk that is not in the catalog");
         }
         Ok(())
     }

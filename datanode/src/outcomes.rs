@@ -1,5 +1,5 @@
-//! Outcomes of the stages that a statement meets. A chunk logs them before a deletion (R19), since a replica matches a
-//! deletion only with rows that its own log knows to be committed.
+//! Outcomes of the write intents that a statement meets. A chunk logs them before a tombstone (R19), since a replica
+//! matches a tombstone only with rows that its own log knows to be committed.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use crate::bridge::{Lane, ShardHandle};
 use crate::request::ChunkRef;
 use crate::service::{Heard, Inner, resolve_at};
 
-/// Interval at which a question without an answer looks whether its stage is still undecided.
+/// Interval at which a question without an answer looks whether its write intent is still undecided.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Inner {
-    /// Asks the holder of a stage in these chunks (R12). The gateway may reach a holder that this node does not, and
-    /// tell the chunks first. The answer is then `Unknown`, and the outcome in their logs counts. The same holds for a
-    /// transaction that was settled since its stage was listed, which the holder has forgotten.
+    /// Looks up the commit record of a write intent in these chunks (R12). The gateway may reach the record's chunk
+    /// while this node does not, and resolve the intent first. The answer is then `Unknown`, and the chunks' logs
+    /// count. The same holds for a transaction that was resolved and forgotten since its intent was listed.
     pub(crate) async fn ask_about_stage(
         &self,
         shard: &ShardHandle<Shard>,
@@ -37,7 +37,7 @@ impl Inner {
 
     pub(crate) async fn log_outcomes(&self, shard: &ShardHandle<Shard>, write: &Write) -> Result<(), Refusal> {
         match self.log_seen_commits(shard, write).await {
-            // The write itself is refused then, as a conflict that the gateway can retry.
+            // The write itself is rejected then, as a conflict that the gateway can retry.
             Err(Refusal::Snapshot { .. }) => Ok(()),
             logged => logged.map_err(Refusal::not_applied),
         }
@@ -73,7 +73,7 @@ async fn until_resolved(shard: &ShardHandle<Shard>, chunks: &[ChunkRef], id: Tra
 async fn is_staged(shard: &ShardHandle<Shard>, chunks: &[ChunkRef], id: TransactionId) -> Result<bool, Refusal> {
     let chunks: Vec<ChunkId> = chunks.iter().map(|reference| reference.chunk).collect();
     let look = move |shard: Shard| async move {
-        // A replica that is being replaced by a copy may get the stage back.
+        // A replica that is being replaced by a copy may get the write intent back.
         Ok(chunks.into_iter().any(|chunk| shard.role(chunk).is_none() || shard.stages_of(chunk).contains(&id)))
     };
     shard.call(Lane::Write, look).await

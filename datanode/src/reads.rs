@@ -1,5 +1,5 @@
-//! A read as the service sees it: its chunks are checked, the outcomes of foreign stages are learned (R12), and the
-//! results are taken from the shard.
+//! A read as the service sees it: its chunks are checked, the outcomes of foreign write intents are learned (R12), and
+//! the results are taken from the shard.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -70,7 +70,7 @@ impl Inner {
         ScanWork { plan, chunks, cells: Arc::clone(cells), snapshot: call.snapshot, own: call.own, runtime, lock }
     }
 
-    /// Takes office for the chunks of a scan. All must belong to its tables and lie on the shard that it names.
+    /// Promotes the replicas of a scan's chunks. All must belong to its tables and lie on the shard that it names.
     async fn scanned_chunks(&self, call: &ScanCall) -> Result<Vec<LocalChunk>, Refusal> {
         self.admit()?;
         let view = self.roles.view(call.version).await?;
@@ -89,7 +89,7 @@ impl Inner {
         Ok(locals)
     }
 
-    /// Asks the holders of a read's foreign stages for their outcomes (R12). A stage that has come since they were
+    /// Looks up the commit records of a read's foreign write intents (R12). An intent that has come since they were
     /// listed commits above the snapshot (R4).
     async fn learn_outcomes(
         self: &Arc<Self>,
@@ -123,15 +123,15 @@ impl Inner {
                         self.presume_aborted(shard, chunk, transaction).await?;
                         has_orphans = true;
                     }
-                    // Undecided, or unknown to the holder. The question has raised the holder's `max_read` to the
-                    // snapshot, so a later commit lies above the snapshot and is not visible to this read.
+                    // Undecided, or unknown to the commit record's chunk. The question has raised that chunk's
+                    // `max_read` to the snapshot, so a later commit lies above it and is invisible to this read.
                     Some(Heard::Outcome(Outcome::Undecided | Outcome::Unknown)) | None => {}
                 }
             }
             chunks.push(ChunkRead { chunk: chunk.chunk, epoch: chunk.epoch, resolved });
         }
         if has_orphans {
-            // R5: a holder may have told the chunk of a commit before it went, and that record may be pending.
+            // R5: the dropped chunk may have told this one of a commit, and that record may be pending.
             let (listed, snapshot) = (call.chunks.clone(), call.snapshot);
             let wait = move |shard: Shard| async move {
                 try_join_all(listed.iter().map(|read| shard.begin_read(read.chunk, read.epoch, snapshot))).await
@@ -195,7 +195,7 @@ impl Results {
         }
     }
 
-    /// Runs the scan after the outcomes of its foreign stages were learned.
+    /// Runs the scan after the outcomes of its foreign write intents were learned.
     async fn run_settled(&mut self, begun: Vec<Undecided>) -> Result<(), Refusal> {
         let chunks = self.service.learn_outcomes(&self.shard, begun, &self.call).await?;
         let work = self.service.work(&self.call, chunks, &self.cells, &self.table);
@@ -238,7 +238,7 @@ fn tell_chunk(shard: &ShardHandle<Shard>, chunk: ChunkRef, transaction: Transact
         let resolve = Resolve { chunk: chunk.chunk, epoch: chunk.epoch, transaction, commit };
         let append = move |shard: Shard| async move { shard.start_resolve(resolve, commit.is_some()).map(drop) };
         if let Err(error) = shard.call(Lane::Write, append).await {
-            debug!(%transaction, chunk = %chunk.chunk, %error, "outcome not noted");
+            debug!(%transaction, chunk = %chunk.chunk, %error, "could not resolve write intent");
         }
     });
 }

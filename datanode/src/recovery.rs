@@ -1,4 +1,4 @@
-//! A data node's part in a recovery of the meta group (R29). The service works on the folder's files alone, so it
+//! A data node's part in a recovery of the meta group (R29). The service works on the directory's files alone, so it
 //! answers whether or not the node runs.
 //!
 //! A recovery writes the file `fence` twice: to take the node from its group, and to name the new one. Both times the
@@ -49,8 +49,8 @@ struct Inner {
 }
 
 impl RecoveryService {
-    /// Reads the fence of a data folder, which may be missing. At the first start behind a new fence, `leave_group` is
-    /// called with its generation. It is called again after a crash.
+    /// Reads the fence of a data directory, which may be missing. At the first start behind a new fence, `leave_group`
+    /// is called with its generation. It is called again after a crash.
     pub fn open(
         folder: &Path,
         has_access_role: bool,
@@ -89,7 +89,7 @@ impl RecoveryService {
         let _ = self.0.fence.subscribe().wait_for(|fence| *fence != self.0.at_start).await;
     }
 
-    /// The view in the folder; the empty one if there is none.
+    /// The view in the directory; the empty one if there is none.
     pub async fn stored_view(&self) -> Result<CatalogView, Refusal> {
         self.on_files(|inner| stored_view::read(&inner.folder).map_err(refused)).await
     }
@@ -133,7 +133,7 @@ impl Recovery for RecoveryService {
 
 impl Inner {
     fn identity(&self) -> Result<Identity, Refusal> {
-        identity::read(&self.folder).map_err(refused)?.ok_or_else(|| refused("its folder is empty"))
+        identity::read(&self.folder).map_err(refused)?.ok_or_else(|| refused("its data directory is empty"))
     }
 
     fn survey(&self) -> Result<wire::SurveyResponse, Refusal> {

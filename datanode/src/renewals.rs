@@ -17,7 +17,7 @@ pub struct Renewals(Mutex<Inner>);
 #[derive(Default)]
 struct Inner {
     heard: HashMap<TransactionId, Instant>,
-    /// Time of the first question for each transaction that its holder does not know.
+    /// Time of the first question for each transaction that its commit record's chunk does not know.
     unknown: HashMap<(ChunkId, TransactionId), Instant>,
 }
 
@@ -26,7 +26,7 @@ impl Renewals {
         self.lock().heard.insert(transaction, now);
     }
 
-    /// Notes that a holder was asked for a transaction that it does not know.
+    /// Notes that a commit record's chunk was asked for a transaction that it does not know.
     pub fn note_unknown(&self, holder: ChunkId, transaction: TransactionId, now: Instant) {
         self.lock().unknown.entry((holder, transaction)).or_insert(now);
     }
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_whole_time_without_a_word_is_silence() {
+    fn transactions_expire_only_after_the_full_timeout() {
         let (renewals, start) = (Renewals::default(), Instant::now());
         let id = |sequence| TransactionId { producer: ProducerId(1), sequence: Sequence(sequence) };
         assert!(!renewals.is_silent(id(1), start, start));

@@ -1,4 +1,4 @@
-//! Gives this node's replicas their roles. A primary takes office before the chunk's first use (R3): it learns the
+//! Gives this node's replicas their roles. A primary is promoted before the chunk's first use (R3): it learns the
 //! chunk's epoch in this incarnation, then asks for a timestamp, and opens the chunk with it. A chunk with several
 //! replicas is opened in each epoch without a request, since joins and waiting writes depend on that.
 
@@ -27,7 +27,7 @@ use crate::write_clock::WriteClock;
 
 /// Longest wait for a view as new as the one behind a request.
 const CATALOG_WAIT: Duration = Duration::from_secs(2);
-/// Longest wait for the timestamp that taking office needs. It is longer than an election.
+/// Longest wait for the timestamp that a promotion needs. It is longer than an election.
 const ORACLE_WAIT: Duration = Duration::from_secs(10);
 /// Pause before chunks are opened again after a failure.
 const REOPEN_PAUSE: Duration = Duration::from_millis(200);
@@ -44,7 +44,7 @@ pub struct LocalChunk {
     pub shard: ShardHandle<Shard>,
 }
 
-/// Takes office for chunks, and remembers for which it has.
+/// Promotes this node's replicas, and remembers the promoted ones.
 pub struct ReplicaRoles {
     node: NodeId,
     cluster: Cluster,
@@ -134,7 +134,7 @@ impl ReplicaRoles {
         self.cluster.catalog.wait_for(version, Instant::now() + CATALOG_WAIT).await
     }
 
-    /// Refuses a snapshot that the oracle has not issued. A snapshot in the future would raise commit timestamps above
+    /// Rejects a snapshot that the oracle has not issued. A snapshot in the future would raise commit timestamps above
     /// the snapshots of new statements, which would not see those commits (R4).
     pub async fn check_snapshot(&self, snapshot: Ts) -> Result<(), Refusal> {
         let trusted = self.oracle.seen.load(Ordering::Relaxed).saturating_add(SNAPSHOT_TRUST);
@@ -149,7 +149,7 @@ impl ReplicaRoles {
         Ok(self.oracle.timestamp(ORACLE_WAIT).await?.0)
     }
 
-    /// The chunk, with office taken. The refusal tells a sender with an old route to look it up again.
+    /// The chunk, after this replica was promoted to primary. A rejection tells the sender to refresh its route.
     pub async fn local_chunk(&self, view: &CatalogView, reference: ChunkRef) -> Result<LocalChunk, Refusal> {
         let local = self.locate(view, reference).await?;
         self.take(&local).await?;
@@ -162,7 +162,7 @@ impl ReplicaRoles {
             Some(chunk) if chunk.epoch >= reference.epoch => self.find(view, reference),
             None if view.dropping(reference.chunk).is_some() => Err(Refusal::Dropping(reference.chunk)),
             // The chunk is unknown here, or its epoch is newer than our view. The newest view decides before anything
-            // is refused.
+            // is rejected.
             _ => {
                 let (_, version) = self.oracle.timestamp(CATALOG_WAIT).await?;
                 self.find(&*self.view(version).await?, reference)
@@ -177,7 +177,7 @@ impl ReplicaRoles {
             return Err(Refusal::Dropping(id));
         }
         let chunk = view.chunk(id).ok_or_else(elsewhere)?;
-        // R15: a request made under an older configuration of the chunk is refused under this one.
+        // R15: a request made under an older configuration of the chunk is rejected under this one.
         if chunk.epoch != epoch {
             return Err(Refusal::StaleEpoch { chunk: id, asked: epoch, current: chunk.epoch });
         }
@@ -190,7 +190,7 @@ impl ReplicaRoles {
         self.shards.get(usize::from(view.shard_on(chunk, self.node)?.0))
     }
 
-    /// Whether this node may take office for the chunk.
+    /// Whether this node's replica may be promoted to primary.
     pub fn leads(&self, chunk: &Chunk) -> bool {
         chunk.primary == self.node && !chunk.suspects.contains(&self.node)
     }
@@ -218,7 +218,7 @@ impl ReplicaRoles {
         }
     }
 
-    /// Takes office for a dropped chunk, which still answers for its decisions (R14).
+    /// Promotes the replica of a dropped chunk, which still answers for its commit records (R14).
     pub async fn take_dropped(&self, id: ChunkId) -> Result<(), Refusal> {
         let view = self.cluster.catalog.current();
         let chunk = view.dropping(id).filter(|chunk| self.leads(chunk));
@@ -284,7 +284,7 @@ impl ReplicaRoles {
         openings.insert(id, Opening { epoch, schema, outcome: outcome.clone() });
         // The attempt is a task of its own: canceling the request that began it must not stop it.
         tokio::spawn(outcome.clone().map(move |opened| {
-            debug!(chunk = %id, %epoch, leads = schema.is_some(), ?opened, "opened");
+            debug!(chunk = %id, %epoch, leads = schema.is_some(), ?opened, "opened replica");
             if opened.is_err() {
                 due.note(id);
             }
@@ -326,7 +326,7 @@ async fn open(
     };
     let (id, spec) = (local.chunk.id, local.spec(max_read));
     let open = move |shard: Shard| async move {
-        // A follower begins with a copy.
+        // A lagging replica begins with a copy.
         if shard.role(id).is_none() && !spec.replicas.in_sync.contains(&node) {
             return Ok(());
         }

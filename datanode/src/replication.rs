@@ -1,8 +1,8 @@
 //! Replication between data nodes. The engine decides what its replicas say; this module carries it.
 //!
 //! A shard's messages leave through one stream for each other node (`links`) and arrive at that node's `service`. Its
-//! `proposals` go to the meta group. A follower that the log cannot reach gets the chunk's files (`copies`). A damaged
-//! replica is replaced (`healing`), after a read or the `scrub` has found it.
+//! `proposals` go to the meta group. A lagging replica that the log cannot reach gets the chunk's files (`copies`). A
+//! damaged replica is replaced (`healing`), after a read or the `scrub` has found it.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -75,7 +75,7 @@ pub struct Replication {
     proposals: Proposals,
     copies: Arc<Copies>,
     pub healer: Arc<Healer>,
-    /// Whether the node is about to stop, and no longer answers as a follower.
+    /// Whether the node is about to stop, and no longer answers as a lagging replica.
     is_leaving: AtomicBool,
 }
 
@@ -142,7 +142,7 @@ impl Replication {
         self.copies.progress()
     }
 
-    /// Ends the answers of followers. A primary waits for a follower that is nearly caught up (R7).
+    /// Silences this node's lagging replicas. A primary waits for one that is nearly caught up (R7).
     pub fn stop_following(&self) {
         self.is_leaving.store(true, Ordering::Relaxed);
     }
@@ -152,7 +152,7 @@ impl Replication {
             && self.peers.view().chunk(chunk).is_some_and(|chunk| !chunk.in_sync.contains(&self.peers.node))
     }
 
-    /// A follower that cannot read its chunk's objects reports no progress, and so joins no in-sync set (R39).
+    /// A lagging replica that cannot read its chunk's objects reports no progress, and so joins no in-sync set (R39).
     fn lacks_tier(&self, shard: &Shard, chunk: ChunkId) -> bool {
         !self.tier.as_ref().is_some_and(Tier::is_mounted)
             && shard.role(chunk) == Some(Role::Follower)

@@ -26,7 +26,7 @@ pub struct ChunkRef {
 pub struct WriteCall {
     pub version: CatalogVersion,
     pub write: Write,
-    /// The timestamp above which a write in one phase commits; `None` for a stage.
+    /// The timestamp above which a write in one phase commits; `None` for a write intent.
     pub floor: Option<Ts>,
     /// Whether the write relies on locks in its chunk.
     pub has_locks: bool,
@@ -111,7 +111,7 @@ pub struct ChunkSizesCall {
 pub struct ScanCall {
     pub version: CatalogVersion,
     pub snapshot: Ts,
-    /// Shows the scan its own transaction's stages, from commands below this one.
+    /// Shows the scan its own transaction's write intents, from commands below this one.
     pub own: Option<(TransactionId, CommandId)>,
     pub shard: ShardId,
     /// Chunks to read, at least one.

@@ -1,6 +1,5 @@
-//! Retires dropped chunks (R14). Their primary ends the transactions that they decide, tells every
-//! participant, and then has the catalog forget the chunks. Only then are their files deleted, and with them the last
-//! record of those decisions.
+//! Retires dropped chunks (R14). Their primary ends the transactions that they decide, tells every participant, and
+//! then has the catalog forget the chunks. Only then are their files deleted, and with them their commit records.
 
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ pub async fn retire_dropped(
     let retired = stream::iter(dropped).map(|chunk| async move {
         let retired = retire(cluster, roles, chunk).await;
         if let Err(error) = &retired {
-            debug!(%chunk, %error, "a dropped chunk still has decisions to tell");
+            debug!(%chunk, %error, "could not retire dropped chunk yet");
         }
         retired.is_ok().then_some(chunk)
     });

@@ -1,8 +1,8 @@
 //! Seals: an empty chunk is closed for writes in its epoch, before a catalog change removes it (R17).
 //!
-//! A writer passes the chunk's gate and holds its pass until its rows are durable or refused. Sealing closes the gate
+//! A writer passes the chunk's gate and holds its pass until its rows are durable or rejected. Sealing closes the gate
 //! and waits until all passes are returned. Then it checks the chunk: no row can be added in this epoch any more. The
-//! catalog change names the epoch. If a newer epoch has ended the seal in the meantime, the change is refused. So
+//! catalog change names the epoch. If a newer epoch has ended the seal in the meantime, the change is rejected. So
 //! correctness does not depend on a clock. The time after which this node ends a seal only limits how long a gateway
 //! that died can block writers.
 
@@ -45,7 +45,7 @@ pub async fn seal(gates: Arc<Gates>, cluster: Cluster, local: LocalChunk) -> Res
     let seals = matches!(looked, Ok(SealState::Sealed));
     gate.write().await.leave(chunk.epoch, seals);
     if seals {
-        info!(chunk = %chunk.chunk, epoch = %chunk.epoch, "sealed");
+        info!(chunk = %chunk.chunk, epoch = %chunk.epoch, "sealed chunk");
         tokio::spawn(end_seal(cluster, chunk));
     }
     looked
@@ -53,7 +53,7 @@ pub async fn seal(gates: Arc<Gates>, cluster: Cluster, local: LocalChunk) -> Res
 
 async fn look_until_decided(cluster: &Cluster, local: &LocalChunk, chunk: ChunkRef) -> Result<SealState, Refusal> {
     let deadline = Instant::now() + UNDECIDED_WAIT;
-    // A decision passes no gate, so the stages must end before the timestamp. One could commit above it otherwise.
+    // A commit passes no gate, so intents must end before the timestamp. One could commit above it otherwise.
     let has_stages = move |shard: Shard| async move { Ok(!shard.stages_of(chunk.chunk).is_empty()) };
     while local.shard.call(Lane::Write, has_stages).await? {
         if Instant::now() + LOOK_PAUSE >= deadline {

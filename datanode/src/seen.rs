@@ -19,7 +19,7 @@ const RECORD_TYPE: u8 = 2;
 /// Distance between the two records. A write to one of them cannot tear the other.
 const BLOCK_BYTES: usize = 4096;
 
-/// A version of the catalog in one of its histories. The default lies before every history.
+/// A version of the catalog in one of its timelines. The default lies before every timeline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     pub version: CatalogVersion,
@@ -40,7 +40,7 @@ pub fn written_at(folder: &Path) -> Option<i64> {
 }
 
 impl SeenFile {
-    /// Opens the file of a folder. A missing one is created.
+    /// Opens the file of a directory. A missing one is created.
     pub fn open(folder: &Path) -> Result<Self, IdentityError> {
         let path = folder.join(SEEN_FILE);
         let newest = newest(&path)?;
@@ -60,7 +60,7 @@ impl SeenFile {
     }
 }
 
-/// The newest record of a folder; the default for a new folder, and for one of a release without this file.
+/// The newest record of a directory; the default for a new directory, and for one of a release without this file.
 pub fn read(folder: &Path) -> Result<Seen, IdentityError> {
     Ok(newest(&folder.join(SEEN_FILE))?.map(|(_, seen)| seen).unwrap_or_default())
 }

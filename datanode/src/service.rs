@@ -1,5 +1,5 @@
-//! The service of the data path. For each request it waits for the request's catalog version (R2), takes office for
-//! the chunk, and passes the work to the chunk's shard.
+//! The service of the data path. For each request it waits for the request's catalog version (R2), promotes the chunk's
+//! replica, and passes the work to the chunk's shard.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ const WRITE_ROOM_WAIT: Duration = Duration::from_secs(5);
 /// Longest time for which a read asks for the outcome of one transaction.
 const OUTCOME_WAIT: Duration = Duration::from_secs(5);
 const OUTCOME_PAUSE: Duration = Duration::from_millis(20);
-/// Longest wait for a shard's figures, and for a mark.
+/// Longest wait for a shard's figures, and for a time index entry.
 const STATUS_WAIT: Duration = Duration::from_secs(2);
 
 /// The service, shared by all connections.
@@ -70,7 +70,7 @@ pub(crate) struct Inner {
     /// Age from which commit timestamps are merged.
     commit_history: Duration,
     draining: AtomicBool,
-    /// Renewals by gateways, and transactions that their holder does not know.
+    /// Renewals by gateways, and transactions that their commit record's chunk does not know.
     pub(crate) renewals: Renewals,
     pub(crate) locks: Arc<Locks>,
     pub(crate) turns: Turns,
@@ -120,7 +120,7 @@ impl Service {
         }))
     }
 
-    /// Refuses new requests from now on.
+    /// Rejects new requests from now on.
     pub fn drain(&self) {
         self.0.draining.store(true, Ordering::Relaxed);
     }
@@ -170,7 +170,7 @@ impl Inner {
     pub(crate) async fn seal(&self, call: SealCall) -> Result<wire::SealResponse, Refusal> {
         let local = self.local_chunk(call.version, call.chunk).await?;
         let sealing = tokio::spawn(seal(Arc::clone(&self.roles.gates), self.cluster.clone(), local));
-        let sealed = sealing.await.map_err(|error| Refusal::Unavailable(format!("the seal was given up: {error}")))?;
+        let sealed = sealing.await.map_err(|error| Refusal::Unavailable(format!("the seal was canceled: {error}")))?;
         Ok(wire::SealResponse { state: sealed?.into() })
     }
 
@@ -230,7 +230,7 @@ impl Inner {
         let locals = try_join_all(call.chunks.iter().map(|chunk| self.roles.locate(&view, *chunk))).await?;
         let mut by_shard: BTreeMap<ShardId, (ShardHandle<Shard>, Vec<ChunkId>)> = BTreeMap::new();
         for local in locals {
-            // A new primary counts its last rows only when it has taken office.
+            // A new primary counts its last rows only after its promotion.
             if local.chunk.is_replicated() {
                 self.roles.take(&local).await?;
             }
@@ -267,7 +267,7 @@ impl Inner {
         }
     }
 
-    /// Asks the holder for an outcome, each time by the newest route, until it answers.
+    /// Asks the commit record's chunk for an outcome, each time by the newest route, until it answers.
     pub(crate) async fn ask_holder(
         &self,
         transaction: TransactionId,
@@ -284,7 +284,7 @@ impl Inner {
             if !refusal.is_routing() || Instant::now() + OUTCOME_PAUSE >= deadline {
                 return Err(refusal);
             }
-            debug!(%transaction, %holder, error = %refusal, "asking the holder again");
+            debug!(%transaction, %holder, error = %refusal, "asking the commit record's chunk again");
             // A newer view or the end of the pause: either is a reason to ask again.
             let next = CatalogVersion(view.version().0 + 1);
             let _ = self.cluster.catalog.wait_for(next, Instant::now() + OUTCOME_PAUSE).await;
@@ -300,14 +300,14 @@ impl Inner {
         deadline: Instant,
     ) -> Result<Heard, Refusal> {
         let Some(chunk) = view.chunk(holder).or_else(|| view.dropping(holder)) else {
-            // Our view may be older than the holder's chunk. Only a confirmed view that lacks the chunk proves that it
-            // was dropped.
+            // Our view may be older than the commit record's chunk. Only a confirmed view that lacks the chunk proves
+            // that it was dropped.
             let (_, version) = self.cluster.meta.timestamp(deadline).await?;
             let view = self.cluster.catalog.wait_for(version, deadline).await?;
             let is_known = view.chunk(holder).is_some() || view.dropping(holder).is_some();
             return if is_known { Err(Refusal::Unavailable("a newer view".to_owned())) } else { Ok(Heard::HolderGone) };
         };
-        // A holder that an older release has dropped has lost its files, and takes every transaction for aborted.
+        // A chunk that an older release dropped has lost its files, and takes every transaction for aborted.
         let heard = |outcome| match outcome {
             Outcome::Aborted if chunk.state == ChunkState::Dropping => Heard::HolderGone,
             outcome => Heard::Outcome(outcome),
@@ -350,12 +350,12 @@ impl Inner {
     }
 }
 
-/// A holder's answer to the question for an outcome.
+/// The answer of a commit record's chunk to the question for an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
     Outcome(Outcome),
-    /// The holder's chunk was dropped, and knows of no commit. It has told all participants its decisions, or never
-    /// will commit (R14).
+    /// The chunk was dropped, and knows of no commit. It has told all participants their outcomes, or never will commit
+    /// (R14).
     HolderGone,
 }
 

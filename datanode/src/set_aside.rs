@@ -36,7 +36,7 @@ impl Inner {
             self.copy_into(&name, table, batches).await?;
         }
         let (from, into) = (&table.name, &name);
-        warn!(%transaction, from, into, rows, "set aside rows whose transaction nobody can decide any more");
+        warn!(%transaction, from, into, rows, "set aside the rows of a transaction whose outcome is lost");
         self.resolve_stage(chunk, transaction, None).await
     }
 

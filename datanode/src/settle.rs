@@ -1,6 +1,6 @@
-//! Ends transactions that gateways left open (R13). A holder aborts a transaction whose gateway is silent. A
-//! participant asks the holder for the outcome. If the holder's chunk was dropped, the participant aborts: a holder is
-//! deleted only after it has told all participants its decisions (R14).
+//! Resolves abandoned write intents (R13). The commit record's chunk aborts a transaction whose gateway is silent. A
+//! participant asks that chunk for the outcome, and aborts if the chunk was dropped: a chunk is deleted only after it
+//! has told all participants their outcomes (R14).
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ const AT_ONCE: usize = 16;
 /// Longest wait for another node's answer about a transaction.
 const RECALL_WAIT: Duration = Duration::from_secs(5);
 
-/// Time at which this process first saw each undecided stage.
+/// Time at which this process first saw each undecided write intent.
 type FirstSeen = HashMap<(ChunkId, TransactionId), Instant>;
 
 impl Service {
@@ -41,10 +41,10 @@ impl Service {
 impl Inner {
     async fn settle_once(&self, first_seen: &mut FirstSeen) {
         let now = Instant::now();
-        // Read first: a lock that is presumed later may belong to a stage that the list lacks.
+        // Read first: a lock that is presumed later may belong to a write intent that the list lacks.
         let presumed = self.locks.presumed();
         let mut stages = self.open_stages().await;
-        // A backup hears no renewals, so a gateway's silence counts only from the promotion on.
+        // Only a primary hears renewals, so a gateway's silence counts from the promotion on.
         stages.retain(|stage| self.is_primary_of(stage.chunk));
         let open: HashSet<_> = stages.iter().map(|stage| (stage.chunk, stage.transaction)).collect();
         first_seen.retain(|key, _| open.contains(key));
@@ -52,24 +52,24 @@ impl Inner {
         self.unlock_silent(&stages.iter().map(|stage| stage.transaction).collect(), now);
         let is_due = |stage: &OpenStage| {
             let since = *first_seen.entry((stage.chunk, stage.transaction)).or_insert(now);
-            // An old stage may lack its holder. An inherited one locks its chunk, and may only have lost its outcome.
+            // An old intent may lack its commit record. An inherited one locks its chunk, and may only lack an outcome.
             let is_urgent = stage.is_old || presumed.contains(&(stage.chunk, stage.transaction));
             (is_urgent && stage.holder != stage.chunk) || self.renewals.is_silent(stage.transaction, since, now)
         };
         let due: Vec<OpenStage> = stages.into_iter().filter(is_due).collect();
         let settled = stream::iter(due).for_each_concurrent(AT_ONCE, |stage| async move {
             if let Err(error) = self.settle_stage(stage).await {
-                debug!(transaction = %stage.transaction, chunk = %stage.chunk, %error, "not settled yet");
+                debug!(transaction = %stage.transaction, chunk = %stage.chunk, %error, "could not resolve intent yet");
             }
         });
         settled.await;
         for (holder, transaction) in self.renewals.take_unknown(now) {
             if self.is_primary_of(holder)
                 && let Err(error) = self.abort_here(holder, transaction).await
-                // A question may overtake the stage of a transaction that is settled by now.
+                // A question may overtake the write intent of a transaction that is resolved by now.
                 && !matches!(error, Refusal::OutcomeUnknown(_))
             {
-                debug!(%transaction, %holder, %error, "not aborted yet");
+                debug!(%transaction, %holder, %error, "could not abort transaction yet");
                 self.renewals.note_unknown(holder, transaction, now - SILENCE_MAX);
             }
         }
@@ -83,7 +83,7 @@ impl Inner {
         let asked = self.roles.shards().iter().map(|shard| async move {
             shard.call(Lane::Control, |shard: Shard| async move { Ok(shard.open_stages()) }).await
         });
-        // A shard that is stopping is left out: the next start settles its stages.
+        // A shard that is stopping is left out: the next start resolves its write intents.
         join_all(asked).await.into_iter().flatten().flatten().collect()
     }
 
@@ -103,7 +103,7 @@ impl Inner {
             },
             Heard::HolderGone => None,
         };
-        info!(%transaction, %chunk, ?commit, "settled a transaction that its gateway left");
+        info!(%transaction, %chunk, ?commit, "resolved an abandoned write intent");
         self.resolve_stage(chunk, transaction, commit).await?;
         self.locks.release(transaction);
         Ok(())
@@ -120,7 +120,7 @@ impl Inner {
         self.resolve(ResolveCall { version, chunk, transaction, commit }).await
     }
 
-    /// Aborts a transaction at its holder on this node, unless the holder has already decided.
+    /// Aborts an undecided transaction whose commit record's chunk is on this node.
     async fn abort_here(&self, holder: ChunkId, transaction: TransactionId) -> Result<(), Refusal> {
         let (version, holder) = self.reference(holder)?;
         let abort = DecideCall {
@@ -145,7 +145,7 @@ impl Inner {
         Ok((view.version(), ChunkRef { chunk, epoch: known.epoch }))
     }
 
-    /// Ends a transaction at a holder whose table was dropped. An undecided transaction is aborted.
+    /// Ends a transaction whose commit record's chunk was dropped. An undecided transaction is aborted.
     pub(crate) async fn abandon(&self, holder: ChunkId, transaction: TransactionId) -> Result<Decision, Refusal> {
         self.roles.take_dropped(holder).await?;
         for shard in self.roles.shards() {
@@ -154,11 +154,11 @@ impl Inner {
                 return Ok(decision);
             }
         }
-        // No shard has the holder's chunk: it never had a row, so it has committed nothing.
+        // No shard has the commit record's chunk: it never had a row, so it has committed nothing.
         Ok(Decision::Aborted)
     }
 
-    /// Aborts a stage that a reader met and whose holder is gone.
+    /// Aborts a write intent that a reader met, after its commit record's chunk was dropped.
     pub(crate) async fn presume_aborted(
         &self,
         shard: &ShardHandle<Shard>,
@@ -169,7 +169,7 @@ impl Inner {
         let is_old = move |shard: Shard| async move { Ok(shard.is_old_stage(id, transaction)) };
         if shard.call(Lane::Write, is_old).await? {
             return Err(Refusal::Unavailable(format!(
-                "transaction {transaction} of an older release is being settled"
+                "transaction {transaction} of an older release is being resolved"
             )));
         }
         match resolve_at(shard, chunk, transaction, None).await {

@@ -1,11 +1,11 @@
-//! Turns errors of DataFusion into refusals with PostgreSQL's SQLSTATE.
+//! Turns errors of DataFusion into rejections with PostgreSQL's SQLSTATE.
 
 use datafusion::error::DataFusionError;
 use meridian_hyperfunctions::failures::failure_of;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, OUT_OF_MEMORY};
 
-/// The refusal for a failed fragment. A refusal that a plan wrapped in its error is returned unchanged.
+/// The rejection for a failed fragment. A rejection that a plan wrapped in its error is returned unchanged.
 #[must_use]
 pub fn refusal_of(error: &DataFusionError) -> Refusal {
     let root = error.find_root();

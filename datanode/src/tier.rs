@@ -31,7 +31,7 @@ use self::cache::{BLOCK_BYTES, Block, BlockCache, Fetch};
 use crate::disk_figures::disk_figures;
 
 const CACHE_FOLDER: &str = "tier-cache";
-/// An empty file: the node has seen its cluster's tier in a folder.
+/// An empty file: the node has seen its cluster's tier in a directory.
 const SEEN_FILE: &str = "tier-seen";
 /// Part of the disk that the cache takes by default.
 const CACHE_PART: u64 = 20;
@@ -87,7 +87,7 @@ struct Shared {
 }
 
 impl Tier {
-    /// Touches neither the store nor the folder: a node must start while its store is down.
+    /// Touches neither the store nor the directory: a node must start while its store is down.
     pub fn new(options: TierOptions, cluster: ClusterId, directory: &Path) -> Self {
         let by_disk = || disk_figures(directory).unwrap_or_default().bytes() / CACHE_PART;
         let cache = BlockCache::new(directory.join(CACHE_FOLDER), options.cache_bytes_max.unwrap_or_else(by_disk));
@@ -135,7 +135,7 @@ impl Tier {
         drop(RUNTIME.spawn_blocking(move || shared.cache.clear()).await);
     }
 
-    /// Refuses with 57P03 while a folder's share is not mounted.
+    /// Refuses with 57P03 while a directory's share is not mounted.
     pub async fn check_mounted(&self) -> Result<(), Refusal> {
         let (cluster, seen) = (self.0.cluster, self.0.seen.clone());
         let is_new = self.attached()?.0.catalog.current().setting(TIER_ANNOUNCEMENT).is_none();

@@ -68,7 +68,7 @@ impl Inner {
         if let Some(tier) = self.tier.as_ref().filter(|_| maintained.changed)
             && let Err(error) = tier.announce().await
         {
-            debug!(%error, "the end of a round is left to the next announcement");
+            debug!(%error, "could not announce the timeline after tiering");
         }
         Ok(maintained)
     }
@@ -79,7 +79,7 @@ impl Inner {
         let misconfigured = |what: &str| Refusal::Catalog {
             sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
             message: format!("data node {name} {what}"),
-            hint: Some("Set tier.url on every data node to the same shared folder or S3 prefix.".to_owned()),
+            hint: Some("Set tier.url on every data node to the same shared directory or S3 prefix.".to_owned()),
         };
         let tier = self.tier.as_ref().ok_or_else(|| misconfigured("has no tier.url"))?;
         let object = |(segment, bytes)| Object { chunk: ChunkId(request.chunk), segment: SegmentId(segment), bytes };
@@ -104,14 +104,14 @@ impl Inner {
                     let Ok(local) = self.led(&self.cluster.catalog.current(), chunk).await else { continue };
                     match self.tier_chunk(&local).await {
                         Ok(_) => info!(task = "tier purge", %chunk, "removed deleted rows from the tier"),
-                        Err(error) => info!(%chunk, %error, "deleted rows stay in the tier for now"),
+                        Err(error) => info!(%chunk, %error, "could not purge tiered chunk"),
                     }
                 }
             }
         }
     }
 
-    /// The chunk with office taken, if this node leads it.
+    /// The chunk after its promotion, if this node is its primary.
     async fn led(&self, view: &CatalogView, id: ChunkId) -> Result<LocalChunk, Refusal> {
         let led =
             view.chunk(id).filter(|chunk| self.roles.leads(chunk)).and_then(|chunk| self.roles.place(view, chunk));
@@ -153,12 +153,12 @@ impl Inner {
     async fn collect_for_ever(&self, tier: &Tier) {
         loop {
             let garbage = self.find_garbage(tier).await.unwrap_or_else(|error| {
-                warn!(%error, "the tier was not searched for garbage");
+                warn!(%error, "could not search the tier for garbage");
                 Vec::new()
             });
             tokio::time::sleep(tier.grace()).await;
             let garbage = keep_exclusive(tier, garbage).await.unwrap_or_else(|error| {
-                warn!(%error, "garbage stays in the tier, since its timelines could not be read");
+                warn!(%error, "skipped garbage collection: could not read the tier's timelines");
                 Vec::new()
             });
             let (count, cluster) = (garbage.len(), self.cluster_id);
@@ -173,10 +173,10 @@ impl Inner {
             });
             match deleted.await {
                 Ok(()) if count > 0 => {
-                    info!(task = "tier collection", objects = count, "deleted objects that nobody needs")
+                    info!(task = "tier collection", objects = count, "deleted unreferenced tier objects")
                 }
                 Ok(()) => {}
-                Err(error) => warn!(%error, "garbage stays in the tier"),
+                Err(error) => warn!(%error, "could not delete garbage in the tier"),
             }
         }
     }
@@ -229,7 +229,7 @@ async fn keep_exclusive(tier: &Tier, mut garbage: Vec<ListedObject>) -> Result<V
     Ok(garbage)
 }
 
-/// Refuses unless the other replicas find the objects. A folder that only this node has would hold the only copy. A
+/// Refuses unless the other replicas find the objects. A directory that only this node has would hold the only copy. A
 /// chunk without other replicas asks any live node, since it may be moved there.
 async fn confirm(cluster: Cluster, chunk: Arc<Chunk>, objects: Vec<Object>) -> Result<(), Refusal> {
     let ask = |node| find_on(&cluster, node, chunk.id, &objects);

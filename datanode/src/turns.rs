@@ -1,7 +1,7 @@
-//! The order among the writers of a row (R21). A writer that has waited finds the row changed, and runs its statement
-//! again. Meanwhile it keeps its turn: later statements wait a moment before they try for the lock.
+//! The lock queue of a row's writers (R21). A writer that has waited finds the row changed, and runs its statement
+//! again. Meanwhile its place stays reserved: later statements wait a moment before they try for the lock.
 //!
-//! A turn ends by itself and is never kept during a wait for a lock, so it can cause no deadlock.
+//! A reservation expires, and is never held during a wait for a lock, so it can cause no deadlock.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use meridian_proto::ChunkId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Longest time for which a turn is kept. Its statement comes back or gives it up, unless it waits for something else.
+/// Longest reservation of a place. Its statement comes back or releases it, unless it waits for something else.
 const KEPT: Duration = Duration::from_millis(250);
 
 /// A statement's place among the writers of a row.
@@ -19,13 +19,13 @@ pub struct Turn {
     pub chunk: ChunkId,
     /// Hash of the row's key; 0 for any row of the chunk.
     pub row_key: u64,
-    /// Lower tickets come first. 0 takes no turn.
+    /// Rank in the queue, the lowest first. 0 reserves no place.
     pub ticket: u64,
 }
 
 #[derive(Default)]
 pub struct Turns {
-    /// The turns that are kept, each with its end.
+    /// The reserved places, each with its expiry.
     kept: Mutex<Vec<(Turn, Instant)>>,
     given_up: Notify,
 }
@@ -54,12 +54,12 @@ impl Turns {
         }
     }
 
-    /// Whether an earlier turn is kept.
+    /// Whether an earlier place is reserved.
     pub fn is_preceded(&self, turn: Turn) -> bool {
         self.lock().iter().any(|(other, end)| other.precedes(turn) && *end > Instant::now())
     }
 
-    /// Waits until no earlier turn is kept. Those that are kept anew meanwhile cannot make the wait endless.
+    /// Waits until no earlier place is reserved. Renewed reservations cannot make the wait endless.
     pub async fn wait_for(&self, turn: Turn, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + 2 * KEPT);
         loop {
@@ -67,7 +67,7 @@ impl Turns {
             let end = self.lock().iter().filter(|(other, _)| other.precedes(turn)).map(|(_, end)| *end).max();
             let Some(end) = end.map(|end| end.min(deadline)).filter(|end| *end > Instant::now()) else { return };
             self.keep(turn);
-            // The end of the earlier turns is a reason to look again, too.
+            // The expiry of earlier reservations is a reason to look again, too.
             let _ = tokio::time::timeout_at(end, given_up).await;
         }
     }
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_precedes_later_writers_of_its_row_only() {
+    fn a_reservation_delays_only_later_writers_of_its_row() {
         let precedes = |other| turn(7, 5).precedes(other);
         assert!(precedes(turn(7, 6)) && precedes(turn(0, 6)));
         assert!(!precedes(turn(7, 4)) && !precedes(turn(8, 6)) && !precedes(turn(7, 0)));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_turn_ends_when_it_is_given_up_or_by_itself() {
+    async fn a_reservation_ends_by_release_or_expiry() {
         let turns = Turns::default();
         turns.keep(turn(7, 5));
         turns.give_up(turn(7, 5));

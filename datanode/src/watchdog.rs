@@ -30,7 +30,7 @@ const FULL_INBOX_PAUSE: Duration = Duration::from_millis(50);
 pub struct Watchdog<S = Shard> {
     shards: Vec<ShardHandle<S>>,
     directory: PathBuf,
-    /// A file without a name in the data folder. Its lock keeps a hung disk from taking more than one thread.
+    /// A file without a name in the data directory. Its lock keeps a hung disk from taking more than one thread.
     probe: Arc<Mutex<Option<File>>>,
     hung_after: Duration,
     /// The parts that have not answered for `hung_after`.
@@ -129,7 +129,7 @@ impl<S: Clone + 'static> Watchdog<S> {
             Part::Disk => {
                 let (mut probe, directory) = (Arc::clone(&self.probe).lock_owned().await, self.directory.clone());
                 if let Ok(Err(error)) = tokio::task::spawn_blocking(move || sync_block(&mut probe, &directory)).await {
-                    debug!(%error, "the disk refused the watchdog's block");
+                    debug!(%error, "the watchdog's test write failed");
                 }
             }
             Part::Shard(id) => {
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_disk_that_refuses_the_block_does_not_hang() {
+    async fn a_disk_error_is_no_hang() {
         let watchdog = Watchdog::<()>::new(Vec::new(), "/no/such/folder".into(), PATIENCE);
         assert_eq!(watchdog.check().await, Ok(()));
     }

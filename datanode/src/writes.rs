@@ -48,7 +48,7 @@ struct ShardWrite {
 
 enum Attempt {
     Written(Written),
-    /// Nothing was appended, since holders must be asked first.
+    /// Nothing was appended, since commit records must be looked up first.
     LacksOutcomes(Box<ShardWrite>),
 }
 
@@ -111,7 +111,7 @@ impl Inner {
         response
     }
 
-    /// The request with its holder's shard. A refused one is left to a call of its own, which reports the reason.
+    /// The request with its commit record's shard. A rejected one is left to its own call, which reports the reason.
     async fn admit_decision(&self, request: Option<wire::DecideRequest>) -> Option<(ShardId, Decide)> {
         let call = DecideCall::try_from(request?).ok()?;
         let local = self.local_chunk(call.version, call.holder).await.ok()?;
@@ -128,7 +128,7 @@ impl Inner {
         let portion = call.portion.map(|id| (write.transaction, write.chunk, id));
         let has_lost_rows = portion.is_some_and(|portion| !self.pending.fill(portion, &mut write));
         if call.has_locks && write.mode != WriteMode::OnePhase {
-            // R13: a search for silent gateways may have listed the stages before this one.
+            // R13: a search for silent gateways may have listed the write intents before this one.
             self.renewals.renew(write.transaction, Instant::now());
         }
         let own_locks = match &call.lock {

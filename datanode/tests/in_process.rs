@@ -52,7 +52,7 @@ async fn rows_are_read_back_also_after_a_restart() {
     let raised = lab.chunk(chunk.id);
     assert!(raised.epoch > chunk.epoch, "a new incarnation has a new epoch (R3)");
     assert_eq!(lab.rows(&table, &[chunk.id]).await, expected(0..1000, "a"));
-    // R15: the epoch of the former life is refused, with the one that holds now.
+    // R15: the epoch of the former incarnation is rejected, with the one that holds now.
     let refusal = lab.write(request).await.unwrap_err();
     assert_eq!(refusal, Refusal::StaleEpoch { chunk: chunk.id, asked: chunk.epoch, current: raised.epoch });
     lab.stop().await;
@@ -129,7 +129,7 @@ impl datafusion::catalog::TableProvider for LeafTable {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_staged_transaction_is_seen_when_its_holder_has_decided() {
+async fn intents_are_visible_after_their_commit_record() {
     let lab = Lab::start(2).await;
     let table = lab.create_table("t").await;
     // Two slots lie on two shards.
@@ -145,7 +145,7 @@ async fn a_staged_transaction_is_seen_when_its_holder_has_decided() {
     assert_eq!(lab.rows(&table, &[holder]).await, []);
     assert_eq!(lab.rows(&table, &[other]).await, []);
     let before = lab.snapshot().await;
-    // R12: this read asks the holder, whose max_read it raises.
+    // R12: this read asks the commit record's chunk, whose max_read it raises.
     assert_eq!(lab.rows_at(&table, &[other], before).await, []);
 
     let decide = wire::DecideRequest {
@@ -160,7 +160,7 @@ async fn a_staged_transaction_is_seen_when_its_holder_has_decided() {
     };
     let decided = lab.cluster.decide(lab.node, decide, soon()).await.unwrap();
     assert!(decided.commit > before.0, "{decided:?} is above {before}");
-    // The participant was not told: its readers ask the holder.
+    // The participant was not told: its readers ask the commit record's chunk.
     assert_eq!(lab.rows(&table, &[other]).await, expected(0..10, "a"));
     assert_eq!(lab.rows(&table, &[holder]).await, expected(0..10, "a"));
     assert_eq!(lab.rows_at(&table, &[other], before).await, [], "an older snapshot still sees nothing");
@@ -169,7 +169,7 @@ async fn a_staged_transaction_is_seen_when_its_holder_has_decided() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn own_stages_are_seen_by_later_commands() {
+async fn own_intents_are_visible_to_later_commands() {
     let lab = Lab::start(1).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
@@ -224,7 +224,7 @@ async fn bad_requests_are_refused_by_name() {
     // R4: a read in the future would lift later commits above the snapshots of new statements.
     let refusal = lab.scan(wire::ScanRequest { snapshot: u64::MAX / 2, ..scan }, &schema).await.unwrap_err();
     assert!(matches!(refusal, Refusal::Snapshot { .. }), "{refusal}");
-    // R21: a write whose locks are lost is refused, unless the log has it already.
+    // R21: a write whose locks are lost is rejected, unless the log has it already.
     let locked = wire::WriteRequest { has_locks: true, ..good.clone() };
     assert!(matches!(refused(locked.clone()).await, Refusal::Aborted(_)));
     assert_eq!(lab.write(good).await.unwrap().commit, lab.write(locked).await.unwrap().commit);
@@ -337,7 +337,7 @@ async fn chunks_of_a_dropped_table_are_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sealed_chunk_takes_no_row_in_its_epoch_and_one_with_rows_is_not_sealed() {
+async fn seals_block_writes_and_need_an_empty_chunk() {
     let lab = Lab::start(1).await;
     let table = lab.create_table("t").await;
     let id = lab.allocate(&table, 0).await.id;
@@ -402,7 +402,7 @@ async fn a_node_that_was_started_elsewhere_or_removed_cannot_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_is_refused_while_in_use_and_to_another_node() {
+async fn a_locked_or_foreign_directory_is_rejected() {
     let mut lab = Lab::start(1).await;
     let refused = DataNode::start(lab.options()).await.err().unwrap();
     assert!(refused.to_string().contains("in use by another process"), "{refused}");
@@ -448,7 +448,7 @@ async fn a_write_that_loses_its_key_locks_before_its_append_is_refused() {
         ..lab.write_request(chunk, sequence, &batch(&table, minute..minute + 1, "a")).await
     };
     lab.write(insert(1, 0).await).await.unwrap();
-    // One job checks all keys before it appends. The refusal of the second write releases the locks of the first, as
+    // One job checks all keys before it appends. The rejection of the second write releases the locks of the first, as
     // a silent gateway or a failed duplicate does during a wait for memory.
     let writes = vec![insert(2, 1).await, insert(2, 0).await, insert(3, 1).await];
     let node = lab.data_node().local().upgrade().unwrap();

@@ -7,9 +7,9 @@
 //!
 //! Prints figures for metrics as whole numbers (as TSBS cuts them), with two decimals, and as full doubles (with a
 //! clock that jitters by milliseconds). First come bytes per row and rows per second on one core, then the same for
-//! single columns. All ten metrics together, and the size of pieces with their statistics, follow. Last comes the time
-//! for one host and one hour of two columns with all pages in the cache. Encoding writes to a file in memory; decoding
-//! verifies checksums, as always.
+//! single columns. All ten metrics together, and the size of series blocks with their statistics, follow. Last comes
+//! the time for one host and one hour of two columns with all pages in the cache. Encoding writes to a file in memory;
+//! decoding verifies checksums, as always.
 
 use std::hint::black_box;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Deleted rows. A deletion names rows by their values (R19), or all rows of a time range. Only rows that its statement
-//! saw are deleted, not equal rows that are written later. Deleted rows stay in place; readers skip them.
+//! MVCC tombstones. A tombstone names rows by their values (R19), or all rows of a time range. It hides only rows that
+//! its statement saw, not equal rows that are written later. Deleted rows stay in place; readers skip them.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,20 +13,20 @@ use meridian_proto::{ColumnId, CommandId, TransactionId, Ts};
 
 use crate::visibility::{Outcome, View};
 
-/// Number of deletions that are matched with a batch row by row. Sorting its hashes costs about as much.
+/// Number of tombstones that are matched with a batch row by row. Sorting its hashes costs about as much.
 const PASSES_MAX: usize = 8;
 
-/// Memory of a deletion beside its hashes: the deletion itself, and its entry in the hits of a segment or batch.
+/// Memory of a tombstone beside its hashes: the tombstone itself, and its entry in the hits of a segment or batch.
 const DELETION_OVERHEAD_BYTES: usize = 256;
 
-/// Most rows of a deletion that is listed under each of them. Listing these takes the shard some 3 ms.
+/// Most rows of a tombstone that is listed under each of them. Listing these takes the shard some 3 ms.
 const LISTED_ROWS_MAX: usize = 16 << 10;
-/// The same for a deletion with a range of times, which rules it out for most rows at no cost in memory.
+/// The same for a tombstone with a range of times, which rules it out for most rows at no cost in memory.
 const LISTED_ROWS_IN_TIME_MAX: usize = 16;
-/// Memory of a deletion's entry under one of its rows: 32 bytes in a tree that is two thirds full.
+/// Memory of a tombstone's entry under one of its rows: 32 bytes in a tree that is two thirds full.
 const LISTED_ROW_BYTES: usize = 48;
 
-/// The rows that a deletion names.
+/// The rows that a tombstone names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeletedRows {
     /// Range of the time column, both ends included; `None`: any time.
@@ -43,7 +43,7 @@ impl DeletedRows {
         min <= other_max && other_min <= max
     }
 
-    /// Memory of a listed deletion of these rows, about.
+    /// Memory of a listed tombstone of these rows, about.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let listed = self.listed_hashes().map_or(0, <[u128]>::len);
@@ -51,7 +51,7 @@ impl DeletedRows {
         DELETION_OVERHEAD_BYTES + gaps + self.hashes.as_deref().map_or(0, size_of_val) + listed * LISTED_ROW_BYTES
     }
 
-    /// The hashes under which the deletion is listed; `None` if it has too many, or none.
+    /// The hashes under which the tombstone is listed; `None` if it has too many, or none.
     pub(crate) fn listed_hashes(&self) -> Option<&[u128]> {
         let rows_max = if self.time.is_some() { LISTED_ROWS_IN_TIME_MAX } else { LISTED_ROWS_MAX };
         self.hashes.as_deref().filter(|hashes| hashes.len() <= rows_max)
@@ -79,7 +79,7 @@ impl DeletedRows {
     }
 }
 
-/// A statement's deletion in one chunk.
+/// The tombstone of one statement in one chunk.
 #[derive(Debug)]
 pub struct Deletion {
     pub transaction: TransactionId,
@@ -88,15 +88,15 @@ pub struct Deletion {
     pub snapshot: Ts,
     pub rows: Arc<DeletedRows>,
     commit: Cell<Option<Ts>>,
-    /// Whether the transaction was rolled back to a savepoint before this deletion.
+    /// Whether the transaction was rolled back to a savepoint before this tombstone.
     is_undone: Cell<bool>,
 }
 
-/// Origin of a row, which decides whether a deletion's statement saw it.
+/// Origin of a row, which decides whether a tombstone's statement saw it.
 #[derive(Clone, Copy, Debug)]
 pub enum Origin {
     Committed(Ts),
-    /// A staged row: its transaction, the command that wrote it, and the commit timestamp if that is known.
+    /// A row of a write intent: its transaction, its command, and the commit timestamp if that is known.
     Stage(TransactionId, CommandId, Option<Ts>),
 }
 
@@ -131,7 +131,7 @@ impl Deletion {
         self.is_undone.get()
     }
 
-    /// Whether the deletion hides its rows from a reader with this view.
+    /// Whether the tombstone hides its rows from a reader with this view.
     #[must_use]
     pub fn is_seen(&self, view: &View) -> bool {
         let outcome = self.commit.get().map_or(Outcome::Undecided, Outcome::Committed);
@@ -148,14 +148,14 @@ impl Deletion {
         }
     }
 
-    /// Whether the statement saw an earlier deletion. Every reader that sees this one then sees that one, too.
+    /// Whether the statement saw an earlier tombstone. Every reader that sees this one then sees that one, too.
     #[must_use]
     pub fn follows(&self, earlier: &Self) -> bool {
         let is_own = earlier.transaction == self.transaction && earlier.command <= self.command;
         !earlier.is_undone.get() && (is_own || earlier.commit().is_some_and(|commit| commit <= self.snapshot))
     }
 
-    /// R20: whether this deletion conflicts with a deletion of `rows` by another transaction that does not see it.
+    /// R20: whether this tombstone conflicts with a tombstone of `rows` by another transaction that does not see it.
     #[must_use]
     pub fn conflicts(&self, transaction: TransactionId, snapshot: Ts, rows: &DeletedRows) -> bool {
         let is_unseen = self.commit.get().is_none_or(|commit| commit > snapshot);
@@ -163,7 +163,7 @@ impl Deletion {
     }
 }
 
-/// One row, as deletions name it.
+/// One row, as tombstones name it.
 pub struct Candidate {
     pub hash: u128,
     /// The value of the time column, which may be NULL; `None` in a table without one.
@@ -171,20 +171,20 @@ pub struct Candidate {
     pub origin: Origin,
 }
 
-/// Rows of a batch, prepared to be matched with deletions. Their hashes are computed only when first needed.
+/// Rows of a batch, prepared to be matched with tombstones. Their hashes are computed only when first needed.
 pub struct Candidates<'a> {
     schema: &'a TableSchema,
     columns: &'a [ArrayRef],
     rows: usize,
     times: Option<Int64Array>,
     hashes: Vec<u128>,
-    /// Hashes with their rows, sorted. Empty until [`PASSES_MAX`] deletions were matched.
+    /// Hashes with their rows, sorted. Empty until [`PASSES_MAX`] tombstones were matched.
     sorted: Vec<(u128, u32)>,
     passes: usize,
 }
 
 impl<'a> Candidates<'a> {
-    /// `time`: the column that the time ranges of deletions refer to.
+    /// `time`: the column that the time ranges of tombstones refer to.
     pub fn try_new(
         batch: &'a RecordBatch,
         schema: &'a TableSchema,
@@ -195,7 +195,7 @@ impl<'a> Candidates<'a> {
         Ok(Self { schema, columns, rows: batch.num_rows(), times, hashes: Vec::new(), sorted: Vec::new(), passes: 0 })
     }
 
-    /// The rows that the deletion names and its statement saw.
+    /// The rows that the tombstone names and its statement saw.
     pub fn hits(&mut self, deletion: &Deletion, origin: impl Fn(usize) -> Origin) -> Result<Vec<u32>, ArrowError> {
         let (rows, times) = (&deletion.rows, self.times.clone());
         let is_then = |row: usize| match (rows.time, &times) {

@@ -1,7 +1,7 @@
-//! The deletions of a chunk until their purge. They are found by position, by transaction, by commit and by row, so
+//! The tombstones of a chunk until their purge. They are found by position, by transaction, by commit and by row, so
 //! that the work for one row does not grow with their number.
 //!
-//! Readers share the list. They ignore the deletions that were added after they began, and keep those that were purged.
+//! Readers share the list. They ignore tombstones that were added after they began, and keep the purged ones.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -18,10 +18,10 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::deletion::{Candidate, Candidates, DeletedRows, Deletion, Origin};
 
-/// A deletion with the LSN of its record.
+/// A tombstone with the LSN of its record.
 pub type Listed = (Lsn, Rc<Deletion>);
 
-/// Rows by the deletion that hits them.
+/// Rows by the tombstone that hits them.
 pub type RowsHit = BTreeMap<Lsn, (Rc<Deletion>, Vec<u32>)>;
 
 #[derive(Clone, Debug, Default)]
@@ -30,30 +30,30 @@ pub struct DeletionList(Rc<RefCell<Entries>>);
 #[derive(Debug, Default)]
 struct Entries {
     all: Vec<Listed>,
-    /// The deletions that are not in `by_row`.
+    /// The tombstones that are not in `by_row`.
     wide: Vec<Listed>,
-    /// Deletions by the low half of a row's hash, then by their snapshots.
+    /// Tombstones by the low half of a row's hash, then by their snapshots.
     by_row: BTreeMap<(u64, Ts, Lsn), Rc<Deletion>>,
     undecided: BTreeMap<TransactionId, Vec<Listed>>,
     by_commit: BTreeMap<(Ts, Lsn), Rc<Deletion>>,
 }
 
-/// The deletions with an LSN above `after`, up to `upto`.
+/// The tombstones with an LSN above `after`, up to `upto`.
 #[derive(Clone, Copy, Debug)]
 pub struct Span {
     pub after: Lsn,
     pub upto: Lsn,
 }
 
-/// The cheapest way to match some deletions with a batch.
+/// The cheapest way to match some tombstones with a batch.
 pub struct Matching {
-    /// The deletions to match one by one.
+    /// The tombstones to match one by one.
     pub singly: Vec<Listed>,
     /// Whether there are others, which [`DeletionList::hits_by_row`] finds.
     pub is_by_row: bool,
 }
 
-/// A listed deletion as manifests and tier records store it.
+/// A listed tombstone as manifests and tier records store it.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct DeletionV3 {
     pub lsn: u64,
@@ -79,13 +79,13 @@ impl DeletionList {
         !self.0.borrow().by_commit.is_empty()
     }
 
-    /// LSN of the last deletion; 0 without any.
+    /// LSN of the last tombstone; 0 without any.
     #[must_use]
     pub fn newest(&self) -> Lsn {
         self.0.borrow().all.last().map_or(Lsn(0), |(lsn, _)| *lsn)
     }
 
-    /// All deletions, in the order of the log.
+    /// All tombstones, in the order of the log.
     #[must_use]
     pub fn all(&self) -> Vec<Listed> {
         self.0.borrow().all.clone()
@@ -101,7 +101,7 @@ impl DeletionList {
         span.of(&self.0.borrow().all).iter().any(|(_, deletion)| is_wanted(deletion))
     }
 
-    /// The deletions of a committed transaction.
+    /// The tombstones of a committed transaction.
     #[must_use]
     pub fn committed_by(&self, transaction: TransactionId, commit: Ts) -> Vec<Rc<Deletion>> {
         let entries = self.0.borrow();
@@ -126,7 +126,7 @@ impl DeletionList {
         undecided.chain(later).any(|deletion| deletion.conflicts(transaction, snapshot, rows))
     }
 
-    /// Adds a deletion behind all others.
+    /// Adds a tombstone behind all others.
     pub fn push(&mut self, (lsn, deletion): Listed) {
         let mut entries = self.0.borrow_mut();
         match deletion.rows.listed_hashes() {
@@ -151,7 +151,7 @@ impl DeletionList {
         }
     }
 
-    /// Takes back and returns an undecided transaction's deletions from a command on.
+    /// Rolls back and returns an undecided transaction's tombstones from a command on.
     pub fn undo(&mut self, transaction: TransactionId, from: CommandId) -> Vec<Listed> {
         let entries = &mut *self.0.borrow_mut();
         let Some(own) = entries.undecided.get_mut(&transaction) else { return Vec::new() };
@@ -161,7 +161,7 @@ impl DeletionList {
         }
         let Some((first, _)) = undone.first() else { return undone };
         for (lsn, deletion) in &undone {
-            // Segments may have cached the rows that the deletion hits.
+            // Segments may have cached the rows that the tombstone hits.
             deletion.undo();
             for hash in deletion.rows.listed_hashes().unwrap_or_default() {
                 entries.by_row.remove(&(*hash as u64, deletion.snapshot, *lsn));
@@ -174,7 +174,7 @@ impl DeletionList {
         undone
     }
 
-    /// Removes and returns purged deletions. The others move to a new list, since readers of old files need all.
+    /// Removes and returns purged tombstones. The others move to a new list, since readers of old files need all.
     pub fn forget(&mut self, is_purged: impl Fn(Lsn) -> bool) -> Vec<Listed> {
         let (purged, left): (Vec<_>, Vec<_>) = self.all().into_iter().partition(|(lsn, _)| is_purged(*lsn));
         *self = left.into_iter().collect();
@@ -205,7 +205,7 @@ impl DeletionList {
         Ok(())
     }
 
-    /// The deletions that hit a row. One may be left out if each reader that sees it sees another one that hits.
+    /// The tombstones that hit a row. One may be left out if each reader that sees it sees another one that hits.
     #[must_use]
     pub fn hitting(&self, row: &Candidate, span: Span) -> Vec<Rc<Deletion>> {
         let entries = self.0.borrow();
@@ -220,7 +220,7 @@ impl Entries {
         let least = if let Origin::Committed(commit) = row.origin { commit } else { Ts(0) };
         let (mut found, mut earlier) = (Vec::new(), None::<&Deletion>);
         for ((_, _, lsn), deletion) in self.by_row.range((low, least, Lsn(0))..=(low, Ts(u64::MAX), Lsn(u64::MAX))) {
-            // A row that returns to its values again and again is named by all later deletions of these values.
+            // A row that returns to its values again and again is named by all later tombstones of these values.
             if earlier.and_then(Deletion::commit).is_some_and(|commit| commit <= deletion.snapshot) {
                 break;
             }
@@ -272,10 +272,10 @@ impl Span {
     }
 }
 
-/// Deletions that remove rows from memory for good.
+/// Tombstones that remove rows from memory for good.
 pub struct Deletions<'a> {
     seen: Vec<Rc<Deletion>>,
-    /// The same deletions, for batches with fewer rows than they are.
+    /// The same tombstones, for batches with fewer rows than they are.
     listed: OnceCell<DeletionList>,
     schema: &'a TableSchema,
     time: Option<ColumnId>,

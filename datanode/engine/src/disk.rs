@@ -23,7 +23,7 @@ pub const BLOCK_BYTES: usize = 4096;
 /// Zeros written at once when a file is pre-written.
 const ZERO_FILL_BYTES: usize = 1 << 20;
 
-/// Why the disk did not do what was asked.
+/// A failed disk operation.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     #[error("no space left on the disk: {operation} {}", path.display())]
@@ -56,7 +56,7 @@ impl DiskError {
     }
 }
 
-/// A folder tree on one disk. Clones are the same disk.
+/// A directory tree on one disk. Clones are the same disk.
 #[expect(async_fn_in_trait, reason = "a shard's futures stay on its thread and need not be Send")]
 pub trait Disk: Clone + 'static {
     type File: DiskFile;
@@ -68,13 +68,13 @@ pub trait Disk: Clone + 'static {
     /// Replaces `target` when it exists.
     async fn rename(&self, source: &Path, target: &Path) -> Result<(), DiskError>;
     async fn remove(&self, path: &Path) -> Result<(), DiskError>;
-    /// Makes a folder and those above it; not an error when it exists.
+    /// Makes a directory and those above it; not an error when it exists.
     async fn create_directory(&self, path: &Path) -> Result<(), DiskError>;
-    /// Removes an empty folder.
+    /// Removes an empty directory.
     async fn remove_directory(&self, path: &Path) -> Result<(), DiskError>;
-    /// Names in a folder, files and folders, sorted.
+    /// Names in a directory, files and directories, sorted.
     async fn list(&self, path: &Path) -> Result<Vec<String>, DiskError>;
-    /// Makes the names in a folder durable.
+    /// Makes the names in a directory durable.
     async fn sync_directory(&self, path: &Path) -> Result<(), DiskError>;
 }
 

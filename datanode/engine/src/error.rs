@@ -1,4 +1,4 @@
-//! Errors of the engine, sorted by who acts: damage and foreign folders are for the operator, the rest is the disk's.
+//! Errors of the engine, by who acts: damage and foreign directories are for the operator, the rest is the disk's.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +15,7 @@ pub enum EngineError {
     /// Stored bytes differ from what was written.
     #[error("{} is damaged at byte {position}: {reason}", path.display())]
     Corruption { path: PathBuf, position: u64, reason: String },
-    /// The folder belongs to another cluster, node or shard. Nothing in it was touched.
+    /// The directory belongs to another cluster, node or shard. Nothing in it was touched.
     #[error("{} belongs to {found}, not to {expected}", path.display())]
     Foreign { path: PathBuf, found: String, expected: String },
     /// Written by a newer release. Nothing was touched.
@@ -81,7 +81,7 @@ impl From<DiskError> for Refusal {
     }
 }
 
-/// An Arrow kernel has refused rows of ours.
+/// An Arrow kernel has rejected rows of ours.
 pub(crate) fn flaw(error: ArrowError) -> EngineError {
     EngineError::Rows(error.to_string())
 }

@@ -1,7 +1,7 @@
 //! The keys and indexes of a table, as a shard uses them, and the values that a scan seeks in their columns.
 //!
-//! Indexes are a wish that each replica follows by itself. No answer depends on them: a segment says in its footer
-//! which filters it has. Values that a bound takes for equal have one hash, which is part of the segment format.
+//! Each replica builds its indexes by itself. No answer depends on them: a segment says in its footer which filters it
+//! has. Values that a bound takes for equal have one hash, which is part of the segment format.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::{

@@ -1,4 +1,4 @@
-//! Where a shard keeps its files.
+//! The paths of a shard's files.
 //!
 //! ```text
 //! <shard>/wal/<sequence>.wal              log files, by sequence

@@ -284,7 +284,7 @@ impl LockTable {
         &self.presumed
     }
 
-    /// Drops the presumed lock of a stage. Returns whether there was one.
+    /// Drops the presumed lock of a write intent. Returns whether there was one.
     pub fn release_presumed(&mut self, chunk: ChunkId, transaction: TransactionId) -> bool {
         self.presumed.remove(&(chunk, transaction))
     }
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_has_locked_others_wait_for() {
+    fn conflicting_locks_block() {
         let mut table = LockTable::default();
         assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1, 2]), now()), Ok(()));
         assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[2, 3]), now()), Ok(()), "its own");
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_locks_stand_beside_one_another() {
+    fn shared_locks_are_compatible() {
         let mut table = LockTable::default();
         assert_eq!(table.acquire(CHUNK, id(1), &shared(&[1]), now()), Ok(()));
         assert_eq!(table.acquire(CHUNK, id(2), &shared(&[1]), now()), Ok(()));
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn many_locks_become_one_of_the_chunk() {
+    fn many_locks_escalate_to_a_chunk_lock() {
         let mut table = LockTable::default();
         let many: Vec<u64> = (0..=HASHES_MAX as u64).collect();
         assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[u64::MAX]), now()), Ok(()));
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_restart_left_undecided_locks_its_chunk() {
+    fn intents_lock_their_chunk_after_a_restart() {
         let mut table = LockTable::default();
         table.presume(HashSet::from([(CHUNK, id(1))]));
         assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1]), now()), Err(vec![id(1)]));

@@ -1,5 +1,5 @@
-//! Contents of a chunk at one position of its log: segments, staged runs, decisions, dedupe window, schema. The file
-//! is replaced as a whole. Recovery starts from it and folds the later records of the WAL.
+//! Contents of a chunk at one position of its log: segments, write intents, commit records, dedupe window, schema. The
+//! file is replaced as a whole. Recovery starts from it and folds the later records of the WAL.
 //! docs/internals/format/shard.md describes the bytes.
 
 mod state;
@@ -47,19 +47,19 @@ pub struct ManifestV3 {
     pub state: StateV3,
 }
 
-/// The rows of a segment that deletions hit. A restart then need not decode and hash the segment again.
+/// The rows of a segment that tombstones hit. A restart then need not decode and hash the segment again.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct SegmentBitmapsV3 {
     pub segment: u64,
-    /// LSN of the last deletion that was matched with the segment.
+    /// LSN of the last tombstone that was matched with the segment.
     pub upto: u64,
     pub bitmaps: Vec<BitmapV3>,
 }
 
-/// The rows of one row group that one deletion hits.
+/// The rows of one row group that one tombstone hits.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct BitmapV3 {
-    /// LSN of the deletion.
+    /// LSN of the tombstone.
     pub deletion: u64,
     pub row_group: u32,
     /// First row and length of each run of set bits.
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_while_it_is_replaced_leaves_the_old_or_the_new_one() {
+    fn manifest_replacement_is_atomic() {
         run(async {
             for seed in 0..40 {
                 let (disk, directory) = (SimulatedDisk::new(seed), PathBuf::from("/chunk"));

@@ -66,7 +66,7 @@ pub struct CommittedRows {
 pub struct StagedRows {
     pub batch: RecordBatch,
     pub command: CommandId,
-    /// Number of the stage's rows before these.
+    /// Number of the write intent's rows before these.
     first: usize,
     bytes: usize,
     findings: RefCell<Findings>,
@@ -144,8 +144,8 @@ impl Memtable {
         Ok(())
     }
 
-    /// Turns the staged rows of a transaction into committed ones. Rows that the transaction itself deleted again, by
-    /// the deletions in `own`, are dropped.
+    /// Commits the write intent of a transaction. Rows that the transaction itself deleted again, by the tombstones in
+    /// `own`, are dropped.
     pub fn commit(&mut self, transaction: TransactionId, commit: Ts, own: &Deletions<'_>) -> Result<(), ArrowError> {
         for staged in self.contents.take_stage(transaction) {
             self.staged_bytes -= staged.bytes;
@@ -171,7 +171,7 @@ impl Memtable {
         }
     }
 
-    /// Removes the rows that the transaction staged from this command on.
+    /// Removes the rows of the transaction's write intent from this command on.
     pub fn discard_from(&mut self, transaction: TransactionId, from: CommandId) {
         for staged in self.contents.take_stage(transaction) {
             if staged.command < from {
@@ -306,7 +306,7 @@ fn push_staged(stage: &mut Vec<StagedRows>, batch: RecordBatch, command: Command
     stage.push(StagedRows { batch, command, first, bytes, findings: RefCell::default() });
 }
 
-/// Merges the small batches of one command at the end of a stage; returns the bytes saved.
+/// Merges the small batches of one command at the end of a write intent; returns the bytes saved.
 fn merge_small_stage(stage: &mut Vec<StagedRows>) -> Result<usize, ArrowError> {
     let Some(command) = stage.last().map(|last| last.command) else { return Ok(0) };
     let is_small = |rows: &&StagedRows| rows.batch.num_rows() < SMALL_ROWS && rows.command == command;
@@ -407,8 +407,7 @@ enum Seen {
 }
 
 impl Contents {
-    /// The visible rows, projected, in order of arrival. `outcome` tells what is known of a staged
-    /// transaction.
+    /// The visible rows, projected, in order of arrival. `outcome` gives the known outcome of a write intent.
     pub fn visible(
         &self,
         reading: &Reading<'_>,
@@ -422,7 +421,7 @@ impl Contents {
         Ok(found.chain(self.visible_among(unsearched, reading, outcome)?).collect())
     }
 
-    /// The visible rows of some committed batches, and of all stages.
+    /// The visible rows of some committed batches, and of all write intents.
     fn visible_among<'a>(
         &self,
         committed: impl IntoIterator<Item = &'a CommittedRows>,

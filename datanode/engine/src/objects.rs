@@ -31,7 +31,7 @@ pub struct Object {
     pub bytes: u64,
 }
 
-/// The store of the tier, behind the node's cache. Its refusals are errors of a statement, on which no node acts.
+/// The store of the tier, behind the node's cache. Its rejections are errors of a statement, on which no node acts.
 pub trait Objects: Debug + Send + Sync {
     /// Random bits for the number of a new object.
     fn random(&self) -> u64;

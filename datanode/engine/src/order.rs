@@ -82,7 +82,7 @@ impl Keys {
         &self.positions
     }
 
-    /// Sort keys of the given rows. Meant for few rows, since it does not breathe.
+    /// Sort keys of the given rows. Meant for few rows, since it does not yield.
     pub fn of_rows(&self, batch: &RecordBatch, rows: &UInt32Array) -> Result<KeyRows, ArrowError> {
         let column = |position: &usize| take(batch.column(*position), rows, None);
         self.beginnings(&self.positions.iter().map(column).collect::<Result<Vec<_>, _>>()?)
@@ -139,7 +139,7 @@ impl KeyRows {
 }
 
 /// All rows (number of the batch, row within it) in key order; rows with equal keys stay in order of arrival. This
-/// merge sort breathes, because a sort in one go would block the shard.
+/// merge sort yields, because a sort in one go would block the shard.
 pub async fn sorted_rows(keys: &[KeyRows], row_counts: &[usize]) -> Vec<(u32, u32)> {
     let mut rows = with_prefixes(keys, row_counts).await;
     let compare = |a: &Prefixed, b: &Prefixed| {
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn many_rows_are_sorted_and_equal_ones_stay_as_they_came() {
+    fn sorting_is_stable() {
         crate::testing::run(async {
             let mut random = ChaCha8Rng::seed_from_u64(1);
             let values: Vec<Vec<i64>> = [3, 20_000, 0, 9000]

@@ -1,4 +1,4 @@
-//! Keeping a shard responsive: long work breathes between steps, and tasks of one shard wake one another.
+//! Cooperative scheduling on a shard: long work yields between steps, and tasks of one shard wake one another.
 //!
 //! glommio preempts by a timer in its latency ring, and that has a gap. When the thread is descheduled between the
 //! executor's poll for I/O and its first task, the timer may fire in between. The executor then takes itself for idle

@@ -39,21 +39,21 @@ pub enum Body {
     /// Describes the chunk, so that recovery needs no catalog. It begins every epoch and every schema version.
     Spec(Arc<SpecBody>),
     Rows(RowsBody),
-    /// The holder's decision on a transaction.
+    /// The commit record of a transaction, which commits or aborts it.
     Decision(DecisionBody),
-    /// The holder's decision, as a participant learned it; `None`: aborted.
+    /// The outcome in the commit record, as a participant learned it; `None`: aborted.
     Resolve {
         transaction: TransactionId,
         commit: Option<Ts>,
     },
-    /// Discards everything that the transaction staged from this command on.
+    /// Discards the transaction's write intent from this command on.
     Undo {
         transaction: TransactionId,
         from: CommandId,
     },
     /// Asks every replica to compress the chunk in this order; `None`: to decompress it.
     Compression(Option<RowOrder>),
-    /// No later deletion has a snapshot below this timestamp, so rewrites may merge the commits up to it (R38).
+    /// No later tombstone has a snapshot below this timestamp, so rewrites may merge the commits up to it (R38).
     Floor(Ts),
     Tier(Arc<TierV1>),
     Local(Local),
@@ -103,7 +103,7 @@ pub struct AddedRows {
 pub enum Standing {
     /// Committed in one phase, with this timestamp.
     Committed(Ts),
-    /// Staged until the chunk `holder` has decided. No chunk has the id 0, which stands for the catalog (R16).
+    /// A write intent, with its commit record's chunk. No chunk has the id 0, which stands for the catalog (R16).
     Staged { holder: ChunkId },
 }
 
@@ -112,7 +112,7 @@ pub struct DecisionBody {
     pub transaction: TransactionId,
     /// `None`: aborted.
     pub commit: Option<Ts>,
-    /// Rows staged at the holder.
+    /// Rows of the write intent in the commit record's chunk.
     pub row_count: u64,
     pub participants: Vec<ChunkId>,
 }
@@ -128,7 +128,7 @@ pub struct SpecBody {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct TierV1 {
     pub objects: Vec<SegmentV2>,
-    /// The deletions whose rows the objects may still have.
+    /// The tombstones whose rows the objects may still have.
     pub deletions: Vec<DeletionV3>,
     pub horizon: u64,
     pub compression: Option<CompressionV2>,

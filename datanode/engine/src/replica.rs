@@ -62,7 +62,7 @@ pub struct Replica {
     intents: BTreeMap<TransactionId, IntentBounds>,
     /// Whether the chunk is being dropped, so that nothing is written or committed any more (R14).
     is_retired: bool,
-    /// Whether a backup has acknowledged records that this log lacks. Such a replica never leads again.
+    /// Whether a peer has acknowledged records that this log lacks. Such a replica is never promoted again.
     is_outdated: bool,
     /// LSN at which a replayed log went on after a gap, until a cut voids that record.
     gap: Option<Lsn>,
@@ -121,7 +121,7 @@ impl Replica {
         is_next
     }
 
-    /// Refuses a replayed log with a gap.
+    /// Rejects a replayed log with a gap.
     pub fn finish_replay(&self) -> Result<(), String> {
         let Some(lsn) = self.gap else { return Ok(()) };
         Err(format!("chunk {} goes on at position {lsn} after {}", self.chunk, self.appended()))
@@ -182,7 +182,7 @@ impl Replica {
         if asked < current { Err(Refusal::SchemaVersion { asked, current }) } else { Ok(()) }
     }
 
-    /// Begins the epoch with a record. Once that is acknowledged, all backups have the primary's log (R3).
+    /// Promotion: appends the epoch's first record. Once that is acknowledged, the in-sync set has this log (R3).
     fn take_office(&mut self, spec: &Arc<SpecBody>) {
         let end = self.log.end();
         if self.set.is_alone() && self.state.position == end && end.epoch == self.set.epoch {
@@ -207,7 +207,7 @@ impl Replica {
         if self.role.leads() { self.confirm_held() } else { self.report_durable() }
     }
 
-    /// Notes that no record that is not durable yet will be: the disk has refused them all.
+    /// Notes that the disk has rejected all records that are not durable yet.
     pub fn log_refused(&mut self, refusal: &Refusal) {
         let durable = self.log.durable();
         let were_private = self.log.after(durable).all(|record| record.acknowledged == record.lsn);
@@ -256,12 +256,12 @@ impl Replica {
         std::mem::take(&mut self.effects)
     }
 
-    /// Refuses snapshots below `horizon` from now on, so that rows deleted up to it may be removed (R24).
+    /// Rejects snapshots below `horizon` from now on, so that rows deleted up to it may be removed (R24).
     pub fn raise_horizon(&mut self, horizon: Ts) {
         self.state.horizon = self.state.horizon.max(horizon);
     }
 
-    /// Forgets deletions whose rows were removed.
+    /// Forgets tombstones whose rows were removed.
     pub fn forget_deletions(&mut self, is_purged: impl Fn(Lsn) -> bool) {
         let horizon = self.state.horizon;
         for (_, purged) in self.state.deletions.forget(is_purged) {
@@ -270,7 +270,7 @@ impl Replica {
         }
     }
 
-    /// Notes that this replica has carried out the wishes for compression up to this LSN.
+    /// Notes that this replica has carried out the compression requests up to this LSN.
     pub fn fulfil_wish(&mut self, upto: Lsn) {
         self.state.wish.take_if(|wish| wish.lsn <= upto);
     }
@@ -318,7 +318,7 @@ impl Replica {
         &self.state
     }
 
-    /// Refuses a request unless this replica is the primary of its epoch (R28).
+    /// Rejects a request unless this replica is the primary of its epoch (R28).
     pub fn check(&self, epoch: Epoch) -> Result<(), Refusal> {
         match self.role {
             Role::Fenced => Err(self.not_primary()),

@@ -21,9 +21,9 @@ pub struct Scan {
     pub bounds: Vec<Bound>,
     /// Alternatives, as from `IN (...)`: a row must meet one bound of each list. For pruning only, too.
     pub any_of: Vec<Vec<Bound>>,
-    /// The reader's own transaction: stages of its commands below this one are visible.
+    /// The reader's own transaction: write intents of its commands below this one are visible.
     pub own: Option<(TransactionId, CommandId)>,
-    /// Commit timestamps that the reader learned from holders, for stages that are undecided here.
+    /// Commit timestamps that the reader learned from commit records, for write intents that are unresolved here.
     pub resolved: Vec<(TransactionId, Ts)>,
     pub batch_rows: usize,
 }

@@ -1,14 +1,14 @@
-//! The settled transactions of a gateway: every participant has logged their outcome, and none of their messages will
-//! be repeated. A chunk forgets settled transactions.
+//! The resolved transactions of a gateway: every participant has logged their outcome, and none of their messages will
+//! be repeated. A chunk forgets resolved transactions.
 
 use meridian_proto::Sequence;
 
 /// All sequences below `below`, except those in `open`. An idle transaction is listed in `open`, so that it keeps no
-/// other transaction from being settled.
+/// other transaction from being resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settled {
     pub below: Sequence,
-    /// Sorted sequences that are not settled.
+    /// Sorted sequences that are not resolved.
     pub open: Vec<Sequence>,
 }
 
@@ -18,8 +18,8 @@ impl Settled {
         sequence < self.below && self.open.binary_search(&sequence).is_err()
     }
 
-    /// Adds the report of another message of the same gateway. Messages may overtake one another, so a settled sequence
-    /// stays settled. Returns true when more is settled than before.
+    /// Adds the report of another message of the same gateway. Messages may overtake one another, so a resolved
+    /// sequence stays resolved. Returns true when more is resolved than before.
     pub fn join(&mut self, other: &Self) -> bool {
         let (older, newer) = if self.below <= other.below { (&*self, other) } else { (other, &*self) };
         let is_open = |sequence: &Sequence| *sequence >= older.below || older.open.binary_search(sequence).is_ok();
@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_either_message_knows_to_be_settled_is_settled() {
+    fn joining_unites_resolved_sequences() {
         let marks = [(5, vec![]), (9, vec![3, 7]), (9, vec![7]), (12, vec![3, 7, 10]), (1, vec![])];
         for (a, a_open) in &marks {
             for (b, b_open) in &marks {

@@ -228,17 +228,17 @@ impl<D: Disk> Shard<D> {
         self.inner().chunk(chunk).ok().map(|chunk| chunk.state.borrow().replica.role())
     }
 
-    /// Commits or aborts a transaction whose holder this chunk is (R11).
+    /// Commits or aborts a transaction whose commit record belongs in this chunk (R11).
     pub async fn decide(&self, decide: Decide) -> Result<Decision, Refusal> {
         self.inner().step(decide.chunk, |state| state.replica.decide(&decide)).await
     }
 
-    /// Logs the holder's decision at a participant; durable when it returns.
+    /// Resolves a participant's write intent; durable when it returns.
     pub async fn resolve(&self, resolve: Resolve) -> Result<(), Refusal> {
         self.start_resolve(resolve, false)?.await
     }
 
-    /// Discards what the transaction has staged in the chunk from command `from` on.
+    /// Discards the transaction's write intent in the chunk from command `from` on.
     pub async fn undo(&self, undo: Undo) -> Result<(), Refusal> {
         let held = self.inner().chunk(undo.chunk)?;
         // The record cannot be applied during a flush, and would hold back all records behind it.
@@ -246,7 +246,7 @@ impl<D: Disk> Shard<D> {
         self.inner().step(undo.chunk, |state| state.replica.undo(&undo)).await
     }
 
-    /// Refuses with a conflict when another transaction has deleted one of the rows since the snapshot, or is about to
+    /// Rejects with a conflict when another transaction has deleted one of the rows since the snapshot, or is about to
     /// delete one (R20).
     pub fn check_unchanged(
         &self,
@@ -262,13 +262,13 @@ impl<D: Disk> Shard<D> {
         state.replica.check_unchanged(transaction, snapshot, rows)
     }
 
-    /// Outcome of a transaction, asked at its holder (R12, R25).
+    /// Outcome of a transaction, asked at its commit record's chunk (R12, R25).
     pub async fn outcome(&self, question: Question) -> Result<Answer, Refusal> {
         self.inner().step(question.chunk, |state| state.replica.outcome(&question)).await
     }
 
     /// Raises `max_read` to the snapshot before anything is read (R4), and waits for pending records at or below it
-    /// (R5). Returns the undecided transactions whose holders the reader must ask, each with its holder.
+    /// (R5). Returns the undecided transactions that the reader must ask about, each with its commit record's chunk.
     pub async fn begin_read(
         &self,
         chunk: ChunkId,
@@ -278,7 +278,7 @@ impl<D: Disk> Shard<D> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
         chunk.state.borrow().replica.check_history(snapshot)?;
-        // A pending record that is refused fails its writer only. The reader looks again.
+        // A pending record that is rejected fails its writer only. The reader looks again.
         while self.inner().start(&chunk, |state| state.replica.begin_read(epoch, snapshot))?.finish().await.is_err() {}
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
@@ -334,8 +334,8 @@ impl<D: Disk> Shard<D> {
         Ok(chunk)
     }
 
-    /// Ranges of the time column that contain all rows changed by commits above `since`, or by stages, whose
-    /// holders may have committed them already. A reader calls [`Self::begin_read`] first.
+    /// Ranges of the time column that contain all rows changed by commits above `since`, or by write intents, which may
+    /// be committed already. A reader calls [`Self::begin_read`] first.
     pub fn invalidations(&self, chunk: ChunkId, epoch: Epoch, since: Ts) -> Result<Vec<(i64, i64)>, Refusal> {
         let chunk = self.inner().chunk(chunk)?;
         let state = chunk.state.borrow();
@@ -397,7 +397,7 @@ impl<D: Disk> Shard<D> {
         receiver.await.unwrap_or(Err(EngineError::Interrupted("the shard has ended")))
     }
 
-    /// Answers what is queued, marks the end of the log and stops the shard.
+    /// Answers the queued requests, marks the end of the log and stops the shard.
     pub async fn close(self) {
         let inner = Rc::clone(self.inner());
         inner.life.enter(ShardLife::Closing);
@@ -424,7 +424,7 @@ impl<D: Disk> Shard<D> {
         self.inner().life.failed().await
     }
 
-    /// Whether a full disk makes the shard refuse rows.
+    /// Whether a full disk makes the shard reject rows.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.inner().is_read_only()
@@ -489,7 +489,7 @@ impl<D: Disk> Inner<D> {
         chunks.values().filter(stays).map(|chunk| chunk.id).collect()
     }
 
-    /// Refuses requests after a failed sync, and while the shard closes.
+    /// Rejects requests after a failed sync, and while the shard closes.
     fn check_alive(&self) -> Result<(), Refusal> {
         self.life.check_running()
     }

@@ -1,13 +1,12 @@
-//! Facts about rows that are known without decoding them. A piece is a set of rows that is answered for as a whole:
-//! here a row group, by its zone maps. [`crate::leaf`] uses smaller pieces of row groups, which also have sums and
-//! ends.
+//! Facts about rows that are known without decoding them. A row set is answered for as a whole: here a row group, by
+//! its zone maps. [`crate::leaf`] uses the series blocks of row groups, which also have sums and ends.
 
 pub use meridian_proto::leaf::Fact;
 use meridian_proto::schema::Column;
 
 use crate::scan::Value;
 
-/// Knowledge about one piece.
+/// Statistics of one row set.
 pub trait PieceStatistics {
     fn rows(&self) -> u64;
 
@@ -15,7 +14,7 @@ pub trait PieceStatistics {
     fn column(&self, column: &Column) -> Option<ColumnStatistics>;
 }
 
-/// Knowledge about one column of a piece. Known values are exact: a truncated zone map, or one that cannot tell the two
+/// Statistics of one column of a row set. Known values are exact: a truncated zone map, or one that cannot tell the two
 /// zeros of floats apart, gives [`Known::Unknown`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ColumnStatistics {
@@ -32,7 +31,7 @@ pub struct ColumnStatistics {
 pub enum Known {
     #[default]
     Unknown,
-    /// No such value exists: the piece has NULLs only.
+    /// No such value exists: the row set has NULLs only.
     Null,
     Value(Value),
 }
@@ -45,7 +44,7 @@ pub enum Answered {
     Value(Option<Value>),
 }
 
-/// Answers for all pieces added so far: one per question, in their order.
+/// Answers for all row sets added so far: one per question, in their order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Facts {
     questions: Vec<Fact>,
@@ -69,13 +68,13 @@ impl Facts {
         &self.answers
     }
 
-    /// How many pieces were answered for.
+    /// How many row sets were answered for.
     #[must_use]
     pub fn pieces(&self) -> u64 {
         self.pieces
     }
 
-    /// Adds a piece if all questions can be answered for it. Otherwise it adds nothing, and the piece must be decoded.
+    /// Adds a row set if all questions can be answered for it. Otherwise it adds nothing, and the rows must be decoded.
     pub fn add(&mut self, piece: &impl PieceStatistics, columns: &[Column]) -> bool {
         let Some(more) = self.questions.iter().map(|fact| answer(*fact, piece, columns)).collect::<Option<Vec<_>>>()
         else {
@@ -163,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_add_up_and_one_of_which_something_is_unknown_adds_nothing() {
+    fn row_sets_with_unknown_statistics_add_nothing() {
         let column = Column {
             id: ColumnId(1),
             name: "v".to_owned(),

@@ -12,7 +12,7 @@ use crate::objects::is_object;
 use crate::order::{OrderColumn, RowOrder};
 use crate::scan::SortKey;
 
-/// Separates a column's type from the hex digits of its missing value. A release without missing values refuses such a
+/// Separates a column's type from the hex digits of its missing value. A release without missing values rejects such a
 /// type, so it never reads NULL instead.
 const MISSING_MARKER: &str = " missing ";
 
@@ -69,7 +69,7 @@ pub struct SegmentV2 {
     pub commits: Option<(u64, u64)>,
     /// Range of the time column, both ends inclusive; absent when it is not known or all are NULL.
     pub time: Option<(i64, i64)>,
-    /// Transaction of a staged run, with its commit timestamp once it is decided; absent for other segments.
+    /// Transaction of a write intent's run, with its commit timestamp once it is decided; absent for other segments.
     pub run: Option<RunV1>,
     pub order: OrderV2,
     pub is_compressed: bool,

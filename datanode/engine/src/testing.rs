@@ -36,7 +36,7 @@ pub fn keep_in_corpus(target: &str, name: &str, bytes: &[u8]) {
     }
 }
 
-/// The folder of a fuzz target's corpus.
+/// The directory of a fuzz target's corpus.
 pub fn corpus(target: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(target)
 }

@@ -1,5 +1,5 @@
-//! The rows that a reader sees: rows committed at or below its snapshot, staged rows that it knows to be committed
-//! there, and those of its own earlier commands.
+//! MVCC visibility. A reader sees rows committed at or below its snapshot, write intents that it knows to be committed
+//! there, and the rows of its own earlier commands.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use crate::scan::Scan;
 pub struct View {
     pub snapshot: Ts,
     pub own: Option<(TransactionId, CommandId)>,
-    /// Commit timestamps that the reader learned from holders.
+    /// Commit timestamps that the reader learned from commit records.
     pub resolved: BTreeMap<TransactionId, Ts>,
 }
 
-/// Outcome of a staged transaction, as far as the chunk knows it.
+/// Outcome of a write intent, as far as the chunk knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Undecided,
@@ -40,7 +40,7 @@ impl View {
         self.own.is_some_and(|(own, current)| own == transaction && command >= current)
     }
 
-    /// Whether staged rows of this command are seen.
+    /// Whether a write intent's rows of this command are visible.
     #[must_use]
     pub fn sees_stage(&self, transaction: TransactionId, command: CommandId, outcome: Outcome) -> bool {
         match outcome {

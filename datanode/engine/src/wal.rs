@@ -111,7 +111,7 @@ impl<D: Disk> Wal<D> {
         }
         let (wal, report) = recovery::recover(disk, options, visit).await?;
         match wal.make_ready().await {
-            // With a full disk the log can still be read; writes will be refused.
+            // With a full disk the log can still be read; writes will be rejected.
             Err(error) if error.is_disk_full() => {}
             made => made?,
         }
@@ -162,8 +162,8 @@ impl<D: Disk> Wal<D> {
         Ok(wal)
     }
 
-    /// From now on the first batch of a file lists the chunks that `inventory` returns. The loss of a chunk's folder is
-    /// then noticed even when the log holds no other record of the chunk.
+    /// From now on the first batch of a file lists the chunks that `inventory` returns. The loss of a chunk's directory
+    /// is then noticed even when the log holds no other record of the chunk.
     pub fn list_chunks_by(&self, inventory: Inventory) {
         *self.inventory.borrow_mut() = inventory;
     }

@@ -36,7 +36,7 @@ fn footers_decode_or_are_refused() {
 }
 
 #[test]
-fn pieces_decode_or_are_refused() {
+fn series_blocks_decode_or_are_rejected() {
     replay("pieces", pieces_arbitrary);
 }
 

@@ -1,5 +1,5 @@
-//! Pages and pieces that claim to be large must not make a reader take more memory than is stated. The corpora of the
-//! fuzz targets, with lengths in them raised, are decoded under an allocator that counts.
+//! Pages and series blocks that claim to be large must not make a reader take more memory than is stated. The corpora
+//! of the fuzz targets, with lengths in them raised, are decoded under an allocator that counts.
 
 #[path = "../../../fuzz/src/lib.rs"]
 mod memory;
@@ -41,6 +41,6 @@ fn a_page_takes_no_more_memory_than_is_stated() {
 }
 
 #[test]
-fn pieces_take_no_more_memory_than_is_stated_for_pages() {
+fn series_blocks_stay_within_the_page_memory_limit() {
     check("pieces", pieces_arbitrary);
 }

@@ -1,4 +1,4 @@
-//! The threads that hash and move the bytes of images. They give way to statements, which would otherwise wait for a
+//! The threads that hash and move the bytes of backups. They give way to statements, which would otherwise wait for a
 //! core behind them. The archive's threads do not: its steps must keep up with any load.
 
 use std::sync::LazyLock;
@@ -40,7 +40,7 @@ async fn run_on<T: Send + 'static>(
     runtime: &std::io::Result<Runtime>,
     work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
 ) -> Result<T, Refusal> {
-    let runtime = runtime.as_ref().map_err(|error| Refusal::Unavailable(format!("no threads for images: {error}")))?;
+    let runtime = runtime.as_ref().map_err(|error| Refusal::Unavailable(format!("no threads for backups: {error}")))?;
     let task = runtime.spawn(work);
     let _abort = AbortOnDrop(task.abort_handle());
     task.await.map_err(|error| Refusal::Unavailable(error.to_string()))?

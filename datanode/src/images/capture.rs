@@ -1,5 +1,5 @@
-//! Writes images of the chunks that this node leads into the store (R35). A shard captures all its chunks before it
-//! uploads one, so a slow store holds back no purge.
+//! Writes backups of the chunks that this node leads into the store (R35). A shard captures all its chunks before it
+//! uploads one, so a slow store blocks no purge.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -52,7 +52,7 @@ enum Need {
 
 /// A captured chunk on its way from the shard to the store.
 struct Outgoing {
-    /// The image, without the objects that are still to be written.
+    /// The chunk backup, without the objects that are still to be written.
     image: ChunkImage,
     manifest: Bytes,
     parts: flume::Receiver<Result<Part, Refusal>>,
@@ -95,7 +95,7 @@ pub(super) async fn run(
 }
 
 impl Inner {
-    /// A capture is a read at the snapshot (R4), and asks the holders of stages with that snapshot (R12).
+    /// A capture is a read at the snapshot (R4), and looks up the commit records of intents with that snapshot (R12).
     async fn begin_capture(
         &self,
         version: CatalogVersion,
@@ -136,13 +136,13 @@ impl Inner {
             match self.ask_about_stage(shard, &[reference], (transaction, holder), snapshot).await {
                 Ok(Heard::Outcome(Answer::Committed { commit, .. })) => resolved.push((transaction, commit)),
                 Ok(Heard::Outcome(_)) => {}
-                // Nobody tells a dropped chunk an outcome (R14), so it is lost with the holder's memory.
+                // Nobody tells a dropped chunk an outcome (R14), so the outcome is lost with the commit record.
                 Ok(Heard::HolderGone) | Err(Refusal::OutcomeUnknown(_)) if is_dropped => {
                     return Err(Refusal::Snapshot { snapshot, reason: "it was dropped during a commit".to_owned() });
                 }
                 Ok(Heard::HolderGone) => {
                     self.presume_aborted(shard, reference, transaction).await?;
-                    return Err(Refusal::Unavailable(format!("the holder of transaction {transaction} is gone")));
+                    return Err(Refusal::Unavailable(format!("the commit record of transaction {transaction} is lost")));
                 }
                 Err(refusal) => return Err(refusal.not_applied()),
             }
@@ -210,7 +210,7 @@ impl Call {
         Ok((capture, image))
     }
 
-    /// The image, with the objects that an earlier one has. Tiered segments are the same on all replicas.
+    /// The chunk backup, with the objects that an earlier one has. Tiered segments are the same on all replicas.
     fn image_of(&self, asked: &wire::ChunkToCapture, facts: &ImageFacts) -> ChunkImage {
         let (arrived_file, arrived_offset) = facts.arrived_at;
         let is_same = |of: &&ChunkImage| {

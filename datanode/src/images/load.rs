@@ -1,4 +1,4 @@
-//! Fills the new chunks of a restore from their images (R37).
+//! Fills the new chunks of a restore from their backups (R37).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Copies of chunks from their primaries to followers (R9). The chunk with the fewest replicas in sync goes first.
-//! Sender and receiver each limit their bytes a second, and both give up a copy when its epoch ends.
+//! Copies of chunks from their primaries to lagging replicas (R9). The chunk with the fewest replicas in sync goes
+//! first. Sender and receiver each limit their bytes a second, and both give up a copy when its epoch ends.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,7 +34,7 @@ const ARRIVALS_MAX: usize = 4;
 /// Pause after a copy has failed for a cause that does not pass at once, such as a full disk.
 const FAILED_PAUSE: Duration = Duration::from_secs(10);
 
-/// A chunk and the follower that needs it.
+/// A chunk and the lagging replica that needs it.
 type Target = (ChunkId, NodeId);
 /// Bytes done and bytes in all.
 type Progress = (u64, u64);
@@ -62,7 +62,7 @@ impl Copies {
         Self { peers, healer, queue: Mutex::default(), noted: Notify::new(), arrivals, sent, received }
     }
 
-    /// Notes a primary's request, which it repeats until the follower answers. A damaged replica is not copied.
+    /// Notes a primary's request, which it repeats until the receiver answers. A damaged replica is not copied.
     pub fn note(&self, chunk: ChunkId, to: NodeId, epoch: Epoch) {
         if self.healer.is_damaged(chunk) {
             return;
@@ -118,10 +118,10 @@ impl Copies {
         match sent {
             Ok(()) => info!(task = "chunk copy", %chunk, %to, bytes, "copied a chunk"),
             Err(error) if error.is_routing() || matches!(error, Refusal::Conflict(_)) => {
-                info!(%chunk, %to, bytes, %error, "gave up a copy");
+                info!(%chunk, %to, bytes, %error, "canceled a chunk copy");
             }
             Err(error) => {
-                warn!(%chunk, %to, %error, "a copy failed");
+                warn!(%chunk, %to, %error, "a chunk copy failed");
                 self.queue().insert((chunk, to), State::Paused { until: Instant::now() + FAILED_PAUSE });
             }
         }
@@ -130,7 +130,7 @@ impl Copies {
     async fn send(&self, chunk: ChunkRef, to: NodeId) -> Result<(), Refusal> {
         let local = self.peers.roles.locate(&self.peers.view(), chunk).await?;
         self.check_objects(&local, to).await?;
-        // The follower deletes its older replica first. That replica may have the last intact copy of a rotten page.
+        // The receiver deletes its older replica first. That replica may have the last intact copy of a corrupt page.
         if local.chunk.in_sync.len() == 1 {
             verify(&local, &Throttle::new(0)).await?;
         }
@@ -157,8 +157,8 @@ impl Copies {
         try_join3(read, forward, call).await.map(drop)
     }
 
-    /// Refuses a follower that does not find the objects which this node finds (R39). An object that is lost for all
-    /// nodes must not keep the chunk's other rows from being repaired.
+    /// Rejects a lagging replica that does not find the objects which this node finds (R39). An object that is lost for
+    /// all nodes must not keep the chunk's other rows from being repaired.
     async fn check_objects(&self, local: &LocalChunk, to: NodeId) -> Result<(), Refusal> {
         let (cluster, id) = (&self.peers.cluster, local.chunk.id);
         let objects =

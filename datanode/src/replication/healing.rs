@@ -178,9 +178,9 @@ impl Healer {
             view.chunk(*id).or_else(|| view.dropping(*id)).is_some_and(|of| of.in_sync.contains(&self.peers.node))
         });
         for chunk in outdated {
-            warn!(%chunk, "this replica lacks acknowledged rows; the data folder is an old copy");
+            warn!(%chunk, "this replica lacks acknowledged rows; the data directory is an old copy");
             if let Err(error) = self.discard(chunk).await {
-                debug!(%chunk, %error, "the replica is not given up yet");
+                debug!(%chunk, %error, "could not leave the in-sync set yet");
                 tokio::time::sleep(REFUSED_PAUSE).await;
             }
         }

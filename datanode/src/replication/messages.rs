@@ -93,7 +93,7 @@ fn decode_record(bytes: &[u8]) -> Result<LogRecord, Refusal> {
 }
 
 fn unframe(bytes: &[u8]) -> Result<frame::Frame<'_>, Refusal> {
-    frame::decode(bytes).map_err(|error| Refusal::Protocol(format!("bytes have changed on their way: {error}")))
+    frame::decode(bytes).map_err(|error| Refusal::Protocol(format!("a message was corrupted in transit: {error}")))
 }
 
 #[cfg(test)]

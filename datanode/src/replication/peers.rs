@@ -51,7 +51,7 @@ impl Peers {
         }
     }
 
-    /// The sender and its catalog version. Refuses a message for a node that had this address before.
+    /// The sender and its catalog version. Rejects a message for a node that had this address before.
     pub fn check(&self, envelope: Option<wire::Envelope>) -> Result<(NodeId, CatalogVersion), Refusal> {
         let envelope = envelope.unwrap_or_default();
         check_wire_version(envelope.wire_version)?;

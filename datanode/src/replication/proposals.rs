@@ -38,7 +38,7 @@ impl Proposals {
         loop {
             self.noted.notified().await;
             if let Err(error) = self.send(peers).await {
-                warn!(%error, "the in-sync sets are not changed yet");
+                warn!(%error, "could not change in-sync sets yet");
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -53,7 +53,7 @@ impl Proposals {
         if waiting.is_empty() {
             return Ok(());
         }
-        // A node that sends but does not receive takes all its backups for lost. Without them no chunk could fail over.
+        // A node that sends but does not receive takes all its peers for lost. Without them no chunk could fail over.
         // So the node first proves that no hung shard or disk blocks its incoming streams, and that it hears meta.
         self.watchdog.check().await?;
         let deadline = Instant::now() + PROPOSE_WAIT;

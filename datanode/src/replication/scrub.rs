@@ -1,4 +1,4 @@
-//! Reads all replicas slowly, so that damage is found while another replica is still good. No query reads a backup.
+//! Reads all replicas slowly, so that damage is found while another replica is still good. Queries read only primaries.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -44,8 +44,8 @@ async fn scrub(peers: &Peers, healer: &Healer, throttle: &Throttle) {
                 damaged += 1;
                 healer.heal(*chunk).await;
             }
-            Err(error) => debug!(%chunk, %error, "not scrubbed"),
+            Err(error) => debug!(%chunk, %error, "could not scrub chunk"),
         }
     }
-    info!(task = "scrub", chunks = chunks.len(), damaged, "scrubbed");
+    info!(task = "scrub", chunks = chunks.len(), damaged, "scrubbed replicas");
 }

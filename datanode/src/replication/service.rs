@@ -81,7 +81,7 @@ impl ReplicationService {
         let (mut by_shard, mut openings) = (vec![Vec::new(); roles.shards().len()], Vec::new());
         for message in messages {
             let Some(chunk) = chunk_of(view, &message) else { continue };
-            // A primary is not awaited: it takes office through these messages.
+            // A primary is not awaited: its promotion needs these messages.
             if chunk.primary != self.peers.node {
                 openings.push(roles.follow(view, chunk));
             }

@@ -65,7 +65,7 @@ impl BlockCache {
     /// Deletes the files of an earlier start. Blocks the thread.
     pub fn clear(&self) {
         if let Err(error) = std::fs::remove_dir_all(&self.directory) {
-            debug!(%error, "no cache of the tier was removed");
+            debug!(%error, "could not clear the tier cache");
         }
     }
 
@@ -109,7 +109,7 @@ impl BlockCache {
             std::fs::create_dir_all(&self.directory).and_then(|()| std::fs::write(self.path(file), block))
         };
         let written =
-            block.filter(|block| write(block).inspect_err(|error| debug!(%error, "a block is not cached")).is_ok());
+            block.filter(|block| write(block).inspect_err(|error| debug!(%error, "could not cache block")).is_ok());
         let mut index = self.index();
         index.requested.remove(&key);
         let mut evicted = Vec::from_iter(index.remove(key));

@@ -10,7 +10,7 @@ use glommio::io::{DmaFile, OpenOptions, ReadResult};
 use super::{AlignedBuffer, BLOCK_BYTES, DiskError, DiskFile, ReadBuffer, split};
 use crate::pace::probe::PROBE_NAME;
 
-/// Creates the directory if it is missing, and settles how the device is read.
+/// Creates the directory if it is missing, and determines how the device is read.
 ///
 /// glommio tests once per thread whether a device can be polled, by a read from the first file opened on it. If that
 /// file is new and empty, the read succeeds with nothing. glommio then concludes that polling works, and every later
@@ -62,7 +62,7 @@ impl GlommioFile {
         self.file.read_at_aligned(position, length).await.map_err(|error| self.error("read", error))
     }
 
-    /// Reads piece by piece until the file ends, which is slower.
+    /// Reads in parts until the file ends, which is slower.
     async fn read_pieces(&self, start: u64, end: u64) -> Result<ReadBuffer, DiskError> {
         let mut bytes = Vec::with_capacity((end - start) as usize);
         let mut position = start;

@@ -1,6 +1,6 @@
 //! A disk in memory that behaves as a seed decides. At a crash, writes that were not synced are lost or torn by sector,
-//! and names of files and folders that were not synced may revert. Single bits rot. A test chooses the faults through
-//! [`SimulatedDisk`]'s methods.
+//! and names of files and directories that were not synced may revert. Single bits rot. A test chooses the faults
+//! through [`SimulatedDisk`]'s methods.
 //!
 //! Within a simulation ([`crate::pace::executor::simulate`]) every operation is a point at which other tasks may run,
 //! or at which the power may fail.
@@ -75,7 +75,7 @@ struct State {
 pub enum Omission {
     /// Files whose names end like this are never synced.
     FileSync(&'static str),
-    /// Folders are never synced for the names of files in them, or for those of folders.
+    /// Directories are never synced for the names of files in them, or for those of directories.
     FileNameSync,
     FolderNameSync,
     /// Errors of writes or syncs are ignored, or those of a full disk.
@@ -161,8 +161,8 @@ impl SimulatedDisk {
         Self(Rc::new(RefCell::new(state)), Rc::default())
     }
 
-    /// The disk after a power cut: each unsynced sector is kept or lost, and so are the names in each unsynced folder.
-    /// Writes to files that were opened before have no effect on the new disk.
+    /// The disk after a power cut: each unsynced sector is kept or lost, and so are the names in each unsynced
+    /// directory. Writes to files that were opened before have no effect on the new disk.
     #[must_use]
     pub fn crash(&self) -> Self {
         let mut state = self.0.borrow_mut();
@@ -256,8 +256,8 @@ impl SimulatedDisk {
         self.0.borrow().misdeeds.clone()
     }
 
-    /// Flips a random bit of a random file below the folder; returns file, position and bit. The log's last records are
-    /// spared (`None`), since nobody can tell their rot from a torn write.
+    /// Flips a random bit of a random file below the directory; returns file, position and bit. The log's last records
+    /// are spared (`None`), since nobody can tell their rot from a torn write.
     pub fn rot(&self, directory: &Path) -> Option<(PathBuf, u64, u8)> {
         let (path, position, bit) = {
             let mut state = self.0.borrow_mut();
@@ -335,7 +335,7 @@ impl SimulatedDisk {
         })
     }
 
-    /// Creates a file that is synced already, with the folders above it.
+    /// Creates a file that is synced already, with the directories above it.
     pub fn place(&self, path: &Path, bytes: &[u8]) {
         let mut state = self.0.borrow_mut();
         let above: Vec<PathBuf> = path.ancestors().skip(1).map(Path::to_owned).collect();
@@ -353,7 +353,7 @@ impl SimulatedDisk {
         self.0.borrow().names.get(path).map(|contents| contents.borrow().bytes.clone())
     }
 
-    /// Files below a folder.
+    /// Files below a directory.
     #[must_use]
     pub fn files(&self, directory: &Path) -> Vec<PathBuf> {
         self.0.borrow().names.keys().filter(|path| path.starts_with(directory)).cloned().collect()
@@ -379,8 +379,8 @@ impl State {
         self.random() & 1 == 1
     }
 
-    /// Names after a crash. Each folder has kept the names of the files and folders in it, or has reverted to the
-    /// synced ones. Everything below a lost folder is lost, too.
+    /// Names after a crash. Each directory has kept the names of the files and directories in it, or has reverted to
+    /// the synced ones. Everything below a lost directory is lost, too.
     fn names_after_crash(&mut self) -> (BTreeMap<PathBuf, Rc<RefCell<Contents>>>, BTreeSet<PathBuf>) {
         let mut names = self.names_synced.clone();
         let mut directories = self.directories_synced.clone();
@@ -458,7 +458,7 @@ impl Faults {
     }
 }
 
-/// The files of a folder.
+/// The files of a directory.
 fn children(
     names: &BTreeMap<PathBuf, Rc<RefCell<Contents>>>,
     directory: &Path,
@@ -472,7 +472,7 @@ fn is_log(path: &Path, position: u64) -> bool {
     path.extension().is_some_and(|extension| extension == "wal") && position > 0
 }
 
-/// Whether the folder counts as mounted, so that nobody has to sync it.
+/// Whether the directory counts as mounted, so that nobody has to sync it.
 fn is_mounted(path: &Path) -> bool {
     path.components().count() <= 2
 }
@@ -551,7 +551,7 @@ impl Disk for SimulatedDisk {
         {
             let mut state = self.0.borrow_mut();
             state.directories.extend(path.ancestors().map(Path::to_owned));
-            // The root and the folders in it existed before.
+            // The root and the directories in it existed before.
             state.directories_synced.extend(path.ancestors().filter(|above| is_mounted(above)).map(Path::to_owned));
         }
         moment.end().await;
@@ -619,7 +619,7 @@ pub struct SimulatedFile {
 }
 
 impl SimulatedFile {
-    /// Does a write that the disk acknowledges: in its place, unless a misdeed is due.
+    /// Does a write that the disk acknowledges: in its place, unless a fault is due.
     fn write(&self, state: &mut State, position: u64, buffer: &[u8]) -> Result<(), DiskError> {
         if is_due(&mut state.faults.write_lost_in) {
             self.note_misdeed(state, position, None);

@@ -1,4 +1,4 @@
-//! A manifest as a backup holds it: without undecided transactions, and without what was committed after a cut.
+//! The manifest of a chunk backup: without undecided transactions, and without commits after a cut.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ impl ManifestV3 {
         self.state.invalidations = invalidations.0.iter().map(|range| (range.time, range.commit.0)).collect();
     }
 
-    /// Leaves out the deletions and the whole segments that a reader at `snapshot` does not see.
+    /// Leaves out the tombstones and the whole segments that a reader at `snapshot` does not see.
     pub fn cut(&mut self, snapshot: Ts) {
         let is_seen = |commit: Option<u64>| commit.is_some_and(|commit| commit <= snapshot.0);
         self.segments.retain(|segment| is_seen(segment.least_commit()));

@@ -40,7 +40,7 @@ pub struct StateV3 {
 pub struct StageV3 {
     pub transaction: TransactionV3,
     pub holder: u64,
-    /// Number, command and row count of each piece.
+    /// Number, command and row count of each write batch.
     pub pieces: Vec<(u32, u32, u64)>,
     pub time: Option<(i64, i64)>,
 }
@@ -57,7 +57,7 @@ pub struct SettledV3 {
 pub struct EndedV3 {
     pub transaction: TransactionV3,
     pub commit: Option<u64>,
-    /// Number and row count of each piece.
+    /// Number and row count of each write batch.
     pub pieces: Vec<(u32, u64)>,
 }
 
@@ -88,7 +88,7 @@ impl From<&ReplicaState> for StateV3 {
 }
 
 impl StateV3 {
-    /// Ends the wishes for compression up to this LSN.
+    /// Ends the compression requests up to this LSN.
     pub fn fulfil_wish(&mut self, upto: Lsn) {
         self.wish.take_if(|(lsn, _)| *lsn <= upto.0);
     }

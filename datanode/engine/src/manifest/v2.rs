@@ -1,5 +1,5 @@
-//! The manifest of format version 2, which release 0.1.0 wrote. It has one list for stages, dedupe entries and
-//! decisions.
+//! The manifest of format version 2, which release 0.1.0 wrote. It has one list for write intents, dedupe entries and
+//! commit records.
 
 use meridian_proto::ChunkId;
 use rkyv::{Archive, Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The invariant between a chunk's horizon, its commit timestamps and its listed deletions (R31). Each manifest is
+//! The invariant between a chunk's GC horizon, its commit timestamps and its listed tombstones (R31). Each manifest is
 //! checked against the one that it replaces, before it is written.
 
 use meridian_proto::{Lsn, Ts};
@@ -9,7 +9,7 @@ use super::{ManifestV3, SegmentV2};
 #[derive(Clone, Debug, Default)]
 pub struct Versions {
     horizon: Ts,
-    /// The committed deletions, each with its commit timestamp.
+    /// The committed tombstones, each with its commit timestamp.
     deletions: Vec<(Lsn, Ts)>,
     /// Whether a segment has rows whose commit timestamps an older release has erased.
     has_erased: bool,
@@ -35,14 +35,14 @@ impl Versions {
     /// The first promise that `next` would break.
     pub fn validate(&self, next: &Self) -> Result<(), String> {
         if next.horizon < self.horizon {
-            return Err(format!("the horizon falls from {} to {}", self.horizon, next.horizon));
+            return Err(format!("the GC horizon falls from {} to {}", self.horizon, next.horizon));
         }
         if next.has_erased_file && !self.has_erased {
             return Err("a new segment has rows without their commit timestamps".to_owned());
         }
         let is_needed = |deletion: &&(Lsn, Ts)| deletion.1 > next.horizon;
         match self.deletions.iter().filter(is_needed).find(|of| next.deletions.binary_search(of).is_err()) {
-            Some((lsn, commit)) => Err(format!("deletion {lsn} is forgotten before the horizon reaches {commit}")),
+            Some((lsn, commit)) => Err(format!("tombstone {lsn} is dropped before the GC horizon reaches {commit}")),
             None => Ok(()),
         }
     }
@@ -89,12 +89,12 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_forgets_only_deletions_below_its_horizon() {
+    fn only_tombstones_below_the_gc_horizon_are_dropped() {
         let stored = versions(5, &[(1, 30), (2, 20)], false);
         let check = |next: Versions| stored.validate(&next).err().unwrap_or_default();
         assert_eq!(check(versions(20, &[(1, 30), (3, 40)], false)), "");
-        assert_eq!(check(versions(20, &[], false)), "deletion 1 is forgotten before the horizon reaches 30");
-        assert_eq!(check(versions(4, &[(1, 30), (2, 20)], false)), "the horizon falls from 5 to 4");
+        assert_eq!(check(versions(20, &[], false)), "tombstone 1 is dropped before the GC horizon reaches 30");
+        assert_eq!(check(versions(4, &[(1, 30), (2, 20)], false)), "the GC horizon falls from 5 to 4");
         assert_eq!(check(versions(30, &[], true)), "a new segment has rows without their commit timestamps");
     }
 

@@ -1,5 +1,5 @@
 //! Facts about one batch in memory that readers have computed, cached for the next reader. Without them every scan
-//! would read the whole memtable, and match it with every deletion again.
+//! would read the whole memtable, and match it with every tombstone again.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -38,12 +38,12 @@ pub struct Reading<'a> {
 pub(super) struct Findings {
     /// Least and greatest value by the column's position; `None` if the column has no integers, times or uuids.
     ranges: Vec<(usize, Option<(i64, i64)>)>,
-    /// LSN of the last deletion that was matched with the batch.
+    /// LSN of the last tombstone that was matched with the batch.
     upto: Lsn,
     hits: Vec<(Rc<Deletion>, Vec<u32>)>,
     /// For each row, the index of its last entry in `hits`. Empty without hits.
     last_hit: Vec<u32>,
-    /// The low bits of the rows' hashes, sorted. They rule out most deletions without hashing the rows again.
+    /// The low bits of the rows' hashes, sorted. They rule out most tombstones without hashing the rows again.
     fingerprints: Vec<u32>,
 }
 
@@ -116,7 +116,7 @@ impl Findings {
         }
     }
 
-    /// Whether the deletion's statement saw the row deleted. A deletion also names all former versions with the same
+    /// Whether the tombstone's statement saw the row deleted. A tombstone also names all former versions with the same
     /// values, so the hits of a row that returns to its values would grow quadratically.
     fn was_gone(&self, row: u32, deletion: &Deletion) -> bool {
         let earlier = self.last_hit.get(row as usize).and_then(|at| self.hits.get(*at as usize));

@@ -48,7 +48,7 @@ impl Contents {
         Ok(added)
     }
 
-    /// Adds the visible rows with these keys. `outcome` tells what is known of a staged transaction.
+    /// Adds the visible rows with these keys. `outcome` gives the known outcome of a write intent.
     pub(crate) fn find_keys(
         &self,
         keys: &SoughtKeys,

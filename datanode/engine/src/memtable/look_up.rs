@@ -1,7 +1,7 @@
 //! Finds rows in memory by the values of indexed columns. The first reader that seeks some columns builds a hash table
 //! of them, and later ones add the rows that have arrived since. So writes cost nothing, and unused indexes no memory.
 //!
-//! Rows are numbered in order of arrival, among the committed ones or within a stage. Merges keep these numbers.
+//! Rows are numbered in order of arrival, among the committed ones or within a write intent. Merges keep these numbers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -39,7 +39,7 @@ pub(super) trait Numbered {
     }
 }
 
-/// The hash tables of the committed rows, and those of each stage.
+/// The hash tables of the committed rows, and those of each write intent.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LookUps {
     tables: RefCell<BTreeMap<Option<TransactionId>, Vec<Table>>>,
@@ -287,7 +287,7 @@ impl<T: Numbered, O: Fn(&T, usize) -> Option<Origin>> Search<'_, T, O> {
         &self.batches[self.batches.partition_point(|rows| rows.end() <= number)]
     }
 
-    /// Notes a row if it is visible. Returns the commit timestamp of its deletion, if that is known.
+    /// Notes a row if it is visible. Returns the commit timestamp of its tombstone, if that is known.
     fn test(&mut self, number: usize) -> Result<Option<Ts>, ArrowError> {
         self.tested += 1;
         let Reading { view, deletions, schema, time, .. } = *self.reading;

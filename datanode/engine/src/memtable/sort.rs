@@ -27,7 +27,7 @@ pub const SORTED_BATCH_ROWS: usize = 8192;
 pub struct Unsorted {
     pub schema: SchemaRef,
     pub batches: Vec<RecordBatch>,
-    /// One per batch. A staged run has its commands here, or nothing if it has only one.
+    /// One per batch. A write intent's run has its commands here, or nothing if it has only one.
     pub commits: Vec<Commits>,
 }
 

@@ -132,7 +132,7 @@ fn a_reader_sees_what_was_committed_at_or_below_its_snapshot() {
 }
 
 #[test]
-fn a_stage_is_seen_by_later_commands_of_its_transaction_and_by_who_knows_its_outcome() {
+fn intents_are_visible_to_later_commands_and_once_committed() {
     let mut memtable = Memtable::default();
     memtable.stage(id(1), CommandId(0), batch(&[(1, None, 1)]), 100).unwrap();
     memtable.stage(id(1), CommandId(1), batch(&[(1, None, 2)]), 100).unwrap();
@@ -151,7 +151,7 @@ fn a_stage_is_seen_by_later_commands_of_its_transaction_and_by_who_knows_its_out
 }
 
 #[test]
-fn a_discarded_stage_is_gone() {
+fn discarded_intents_are_removed() {
     let mut memtable = Memtable::default();
     memtable.stage(id(1), CommandId(0), batch(&[(1, None, 1)]), 100).unwrap();
     memtable.discard(id(1));
@@ -160,7 +160,7 @@ fn a_discarded_stage_is_gone() {
 }
 
 #[test]
-fn small_batches_are_put_together_and_keep_their_timestamps() {
+fn merged_batches_keep_their_timestamps() {
     let mut memtable = Memtable::default();
     for n in 0..1000 {
         memtable.insert(batch(&[(n, Some("host"), n)]), Ts(n as u64), 2000).unwrap();
@@ -176,7 +176,7 @@ fn small_batches_are_put_together_and_keep_their_timestamps() {
 }
 
 #[test]
-fn small_transactions_are_put_together_and_keep_their_timestamps() {
+fn merged_transactions_keep_their_timestamps() {
     let mut memtable = Memtable::default();
     for n in 0..1000 {
         memtable.stage(id(n as u64), CommandId(0), batch(&[(n, Some("host"), n)]), 2000).unwrap();
@@ -187,7 +187,7 @@ fn small_transactions_are_put_together_and_keep_their_timestamps() {
 }
 
 #[test]
-fn what_could_not_be_flushed_comes_back_with_what_was_decided_meanwhile() {
+fn a_failed_flush_restores_rows_and_outcomes() {
     let mut memtable = Memtable::default();
     memtable.insert(batch(&[(1, None, 1)]), Ts(10), 100).unwrap();
     for sequence in 1..=3 {

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn each_refusal_says_what_to_change() {
+    fn probe_errors_give_advice() {
         let check = |code: i32, disabled: Option<&str>, expected: &str| {
             let line = explain(&io::Error::from_raw_os_error(code), disabled);
             assert!(line.contains(expected) && !line.contains('\n'), "{line}");

@@ -1,5 +1,5 @@
 //! A primary's knowledge of write intents beyond its acknowledged log, which spares readers waits and questions (R48).
-//! None of it is stored: without it, a reader waits for pending records and asks the holders.
+//! None of it is stored: without it, a reader waits for pending records and looks up commit records.
 
 use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, TransactionId, Ts};
 
@@ -19,7 +19,7 @@ pub(super) struct IntentBounds {
 /// The write intents of a chunk that other chunks decide, and that a snapshot may see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForeignIntents {
-    /// Transactions with the holders that the reader must ask.
+    /// Transactions that the reader must ask about, each with its commit record's chunk.
     pub in_doubt: Vec<(TransactionId, ChunkId)>,
     pub committed: Vec<(TransactionId, Ts)>,
 }
@@ -63,7 +63,7 @@ impl Replica {
             && !self.foreign_intents(write.snapshot, |_, id| id != write.transaction).in_doubt.is_empty()
     }
 
-    /// Logs the holder's acknowledged decision at a participant.
+    /// Resolves a participant's write intent by the acknowledged commit record.
     pub fn resolve(&mut self, resolve: &Resolve) -> Result<Step<()>, Refusal> {
         let step = self.log_outcome(resolve)?;
         if step != Step::Done(()) {

@@ -18,7 +18,7 @@ pub struct Log {
     records: VecDeque<LogRecord>,
     acknowledged: Lsn,
     durable: Lsn,
-    /// Last LSN that the whole in-sync set is known to hold. A follower's own log may end below it.
+    /// Last LSN that the whole in-sync set is known to hold. A lagging replica's own log may end below it.
     confirmed: Lsn,
     /// For each record on its way to the disk: `durable` and `confirmed` once it is synced.
     writing: VecDeque<(Lsn, Lsn)>,
@@ -78,7 +78,7 @@ impl Log {
         self.after(self.acknowledged)
     }
 
-    /// The transaction's pending pieces and outcome, in order.
+    /// The transaction's pending write batches and outcome, in order.
     pub fn pending_of(&self, transaction: TransactionId) -> impl DoubleEndedIterator<Item = &LogRecord> {
         let found = self.by_transaction.range((transaction, Lsn(0))..=(transaction, Lsn(u64::MAX)));
         found.map(|(_, lsn)| &self.records[self.index_after(*lsn) - 1])
@@ -152,7 +152,7 @@ impl Log {
         self.pending().next().filter(|record| record.lsn <= self.confirmed.min(self.durable))
     }
 
-    /// Takes the ripe record out of the pending ones.
+    /// Takes the next replicated record out of the pending ones.
     pub fn acknowledge(&mut self) -> Option<LogRecord> {
         let record = self.ripe()?.clone();
         if let Some(key) = key_of(&record) {

@@ -10,7 +10,7 @@ use crate::record::LogRecord;
 pub enum Message {
     Append(Append),
     Progress(Progress),
-    /// A node's answer to an append for a chunk of which it has no copy.
+    /// A node's answer to an append for a chunk of which it has no replica.
     Missing(Epoch),
     /// A replica's answer to a primary that lacks acknowledged records, because it runs on an old copy of its disk.
     Ahead(Epoch),
@@ -29,14 +29,14 @@ pub struct Append {
     pub records: Vec<LogRecord>,
 }
 
-/// The log of an aligned backup or follower.
+/// The log of an aligned replica, in sync or lagging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     pub epoch: Epoch,
     pub durable: Lsn,
     /// Greatest [`Append::acknowledged`] that the sender has seen.
     pub acknowledged: Lsn,
-    /// End of the sender's log, if it refused records that would have left a gap (R8).
+    /// End of the sender's log, if it rejected records that would have left a gap (R8).
     pub gap_after: Option<Lsn>,
 }
 
@@ -44,7 +44,7 @@ pub struct Progress {
 pub enum Effect {
     /// Write the record to the WAL, in order, and report the result.
     Log(LogRecord),
-    /// Refuse the callers that wait for an LSN above `after`.
+    /// Reject the callers that wait for an LSN above `after`.
     Refuse {
         after: Lsn,
         refusal: Refusal,
@@ -52,7 +52,7 @@ pub enum Effect {
     Send(Outgoing),
 }
 
-/// Something that leaves the node. The replica repeats it until it sees the result.
+/// A message or request that leaves the node. The replica repeats it until it sees the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outgoing {
     Message {
@@ -61,7 +61,7 @@ pub enum Outgoing {
     },
     /// A request to the meta group. The answer is a new epoch.
     Proposal(Proposal),
-    /// A copy of the chunk for a follower that the retained records cannot bring up to date (R9).
+    /// A copy of the chunk for a lagging replica that the retained records cannot bring up to date (R9).
     Copy {
         to: NodeId,
         epoch: Epoch,

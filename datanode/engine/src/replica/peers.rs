@@ -1,4 +1,4 @@
-//! A primary's knowledge of its backups and followers within one epoch, and the in-sync set that follows from it.
+//! A primary's knowledge of the other replicas within one epoch, and the in-sync set that follows from it.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,20 @@ use super::planted::{Bug, is_planted};
 /// Limits of replication. Times count ticks of the replica's owner, and affect only how fast failures are handled (R6).
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaLimits {
-    /// Silence after which a backup is lost.
+    /// Silence after which an in-sync replica is lost.
     pub lost_ticks: u32,
-    /// Time without progress after which a backup that still answers is too slow.
+    /// Time without progress after which an in-sync replica that still answers is too slow.
     pub slow_ticks: u32,
-    /// Least age of an epoch in which a follower joins, so that a slow replica does not go in and out.
+    /// Least age of an epoch in which a lagging replica joins, so that a slow replica does not go in and out.
     pub join_ticks: u32,
-    /// Acknowledged records that a primary keeps for followers. A follower that is further behind gets a copy.
+    /// Acknowledged records that a primary retains for lagging replicas. A replica further behind gets a copy.
     pub retained_bytes_max: usize,
     /// Size of the records of one message, about.
     pub message_bytes_max: usize,
 }
 
 impl Default for ReplicaLimits {
-    /// With ten ticks a second, a backup is lost after 2 s, as a node is by its heartbeats.
+    /// With ten ticks a second, an in-sync replica is lost after 2 s, as a node is by its heartbeats.
     fn default() -> Self {
         Self {
             lost_ticks: 20,
@@ -48,7 +48,7 @@ pub struct Peers {
     pub age_ticks: u32,
     /// Last LSN that the in-sync set held at the previous tick.
     pub held_at_tick: Lsn,
-    /// Followers that are waited for until the next tick, so that they can catch up.
+    /// Lagging replicas that are waited for until the next tick, so that they can catch up.
     pub closing_in: Vec<NodeId>,
 }
 
@@ -76,8 +76,8 @@ impl Peers {
         Some(awaited.map(|peer| peer.durable).fold(own, Lsn::min)).filter(|held| *held >= self.first)
     }
 
-    /// Picks the wanted followers that are less than a tick behind. Under steady writes a follower that is not waited
-    /// for never holds everything acknowledged, and could never join (R7).
+    /// Picks the wanted lagging replicas that are less than a tick behind. Under steady writes a lagging replica that
+    /// is not waited for never holds everything acknowledged, and could never join (R7).
     pub fn pick_closing_in(&mut self, set: &ReplicaSet, confirmed: Lsn, limits: &ReplicaLimits) {
         let mark = std::mem::replace(&mut self.held_at_tick, confirmed).max(self.first);
         let is_close = |node: &NodeId| self.all.get(node).is_some_and(|peer| peer.durable >= mark);
@@ -105,7 +105,7 @@ impl Peers {
         is_due.then_some(Proposal { epoch: set.epoch, in_sync, is_aligned })
     }
 
-    /// The in-sync set without lost backups (R26), and without the slow ones that it can spare (R7).
+    /// The in-sync set without lost replicas (R26), and without the slow ones that it can spare (R7).
     fn responsive(&self, set: &ReplicaSet, limits: &ReplicaLimits) -> Vec<NodeId> {
         let mut in_sync = set.in_sync.clone();
         in_sync.retain(|node| self.all.get(node).is_none_or(|peer| peer.silent_ticks < limits.lost_ticks));

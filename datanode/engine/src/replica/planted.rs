@@ -9,37 +9,37 @@ thread_local! {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// R3: a restarted primary takes office in its former epoch.
+    /// R3: a restarted primary is promoted in its former epoch.
     EpochReused,
     /// R3: a new primary takes its own log for acknowledged.
     ServesUnaligned,
     /// R7: a replica that was proposed for the in-sync set is not waited for.
     JoinerIgnored,
-    /// R8: a backup applies a record as soon as it is durable there.
+    /// R8: an in-sync replica applies a record as soon as it is durable there.
     AppliesUnacknowledged,
     /// R10: every sequence below the highest one counts as a duplicate.
     HighestSequence,
     /// R4: the conflict check misses records that were appended since the last group commit.
     ConflictCheckedEarly,
-    /// R24: snapshots below the horizon are served.
+    /// R24: snapshots below the GC horizon are served.
     HorizonIgnored,
-    /// R31: a rewrite erases all commit timestamps up to the horizon.
+    /// R31: a rewrite erases all commit timestamps up to the GC horizon.
     CommitsErased,
-    /// R31: a purge erases the commit timestamps that only its own deletions need, while these are still listed.
+    /// R31: a purge erases the commit timestamps that only its own tombstones need, while these are still listed.
     CommitsErasedDuringPurge,
-    /// R35: a chunk keeps its image although it has a stage, which its holder may have committed.
+    /// R35: a chunk backup is reused although the chunk has a write intent, which may be committed.
     ImageKeptDespiteStage,
-    /// R35: a chunk keeps its image although a commit has changed it.
+    /// R35: a chunk backup is reused although a commit has changed the chunk.
     ImageKeptDespiteCommit,
     /// R37: the runs of a restored chunk keep their transactions.
     TransactionsRestored,
     /// R37: a restore keeps the rows above the cut that share a segment with earlier ones.
     LaterRowsRestored,
-    /// R38: commits are merged above the snapshot of a listed deletion.
+    /// R38: commits are merged above the snapshot of a listed tombstone.
     CommitsMergedPastDeletions,
     /// R39: a tier record is appended although the log has grown during its round.
     TieredDespiteWrites,
-    /// R39: a replica does not take back the deletions that it has purged before the primary.
+    /// R39: a replica does not take back the tombstones that it has purged before the primary.
     OwnDeletionsKeptAtTier,
     /// R40: an object is not read back after its upload.
     UploadTrusted,

@@ -1,4 +1,4 @@
-//! Replication: the primary ships its log, and backups and followers align with it and report their progress.
+//! Replication: the primary ships its log, and the other replicas align with it and report their progress.
 
 use meridian_proto::replicas::LogPosition;
 use meridian_proto::{Epoch, Lsn, NodeId};
@@ -25,7 +25,7 @@ impl Replica {
         }
     }
 
-    /// Repeats what may have been lost, and proposes a change of the in-sync set when one is due.
+    /// Retries messages that may have been lost, and proposes a change of the in-sync set when one is due.
     pub fn tick(&mut self) {
         if let Some(proposal) = self.peers.proposal.clone() {
             self.effects.push(Effect::Send(Outgoing::Proposal(proposal)));
@@ -68,13 +68,13 @@ impl Replica {
         if self.role.leads() { self.appended().0.saturating_sub(self.peers.unneeded().0) } else { 0 }
     }
 
-    /// Size of the acknowledged records that are kept for followers.
+    /// Size of the acknowledged records that are kept for lagging replicas.
     #[must_use]
     pub fn retained_bytes(&self) -> usize {
         self.log.retained_bytes()
     }
 
-    /// Forgets the records that are kept for followers. A follower that needs them gets a copy.
+    /// Drops the records that are retained for lagging replicas. A replica that needs them gets a copy.
     pub fn forget_retained(&mut self) {
         self.log.trim(self.acknowledged(), 0);
     }
@@ -87,7 +87,7 @@ impl Replica {
             && tail.map(LogRecord::bytes).sum::<usize>() <= self.limits.retained_bytes_max / 2
     }
 
-    /// Whether this primary has backups or followers.
+    /// Whether this primary has other replicas.
     #[must_use]
     pub fn has_peers(&self) -> bool {
         !self.peers.all.is_empty()
@@ -121,7 +121,7 @@ impl Replica {
         }
     }
 
-    /// Whether acknowledged records lie beyond the end of the log with which the primary took office.
+    /// Whether acknowledged records lie beyond the end of the primary's log at its promotion.
     fn is_ahead_of(&self, epoch_ends: &[LogPosition]) -> bool {
         let sure = self.log.confirmed().min(self.appended());
         self.log.end().epoch < self.set.epoch && epoch_ends.iter().all(|end| end.lsn < sure)
@@ -173,7 +173,7 @@ impl Replica {
         let sent = progress.gap_after.map_or(peer.sent, |end| end.min(appended)).max(peer.durable);
         peer.sent = sent;
         if !self.log.reaches_back_to(sent) {
-            // The peer stays silent by this count, so a backup leaves the in-sync set and then gets its copy.
+            // The peer stays silent by this count, so it leaves the in-sync set and then gets its copy.
             return self.request_copy(from);
         }
         peer.silent_ticks = 0;

@@ -25,9 +25,9 @@ pub struct Write {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub transaction: TransactionId,
-    /// Settled transactions of the producer, whose dedupe entries can be forgotten.
+    /// Resolved transactions of the producer, whose dedupe entries can be forgotten.
     pub settled: Settled,
-    /// Number of this piece within (transaction, chunk), from 0.
+    /// Number of this write batch within (transaction, chunk), from 0.
     pub piece: u32,
     pub command: CommandId,
     pub snapshot: Ts,
@@ -58,10 +58,10 @@ pub struct Decide {
     pub epoch: Epoch,
     pub transaction: TransactionId,
     pub commit: bool,
-    /// Greatest of the transaction's own snapshot and the `max_read` of every stage acknowledgement.
+    /// Greatest of the transaction's own snapshot and the `max_read` of every acknowledged write intent.
     pub max_read: Ts,
     pub participants: Vec<ChunkId>,
-    /// Number of pieces staged at the holder. A commit needs all of them.
+    /// Number of write batches in the commit record's chunk. A commit needs all of them.
     pub pieces: u32,
 }
 
@@ -80,14 +80,14 @@ pub struct Resolve {
     pub commit: Option<Ts>,
 }
 
-/// Discards everything that a transaction has staged from a command on.
+/// Discards a transaction's write intent from a command on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Undo {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub transaction: TransactionId,
     pub from: CommandId,
-    /// Number of pieces that were sent to the chunk before this request.
+    /// Number of write batches that were sent to the chunk before this request.
     pub pieces: u32,
 }
 
@@ -109,7 +109,7 @@ pub enum Answer {
         row_count: u64,
     },
     Aborted,
-    /// No stage, decision or dedupe entry of the transaction.
+    /// No write intent, commit record or dedupe entry of the transaction.
     Unknown,
 }
 

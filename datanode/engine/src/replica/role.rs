@@ -17,7 +17,7 @@ pub enum Role {
 pub enum Event {
     /// A new epoch names this replica as its primary.
     Appointed,
-    /// A new epoch names this replica as a backup or follower.
+    /// A new epoch names this replica as an in-sync or lagging one.
     Listed,
     /// A new epoch gives this replica no task.
     Unlisted,

@@ -30,9 +30,9 @@ pub struct ReplicaState {
     /// The dedupe window (R10): low-water marks, and the ended transactions that they do not cover.
     pub settled: BTreeMap<ProducerId, Settled>,
     pub ended: BTreeMap<TransactionId, Ended>,
-    /// Decisions of this chunk that some participant may not have logged yet (R11).
+    /// Commit records of this chunk whose outcome some participant may not have logged yet (R11).
     pub decisions: BTreeMap<TransactionId, Verdict>,
-    /// Deletions whose rows are still stored.
+    /// Tombstones whose rows are still stored.
     pub deletions: DeletionList,
     /// Memory of `deletions`.
     pub deletion_bytes: usize,
@@ -43,7 +43,7 @@ pub struct ReplicaState {
     pub wish: Option<CompressionWish>,
     /// The objects of the last tier record. Other replicas may read those that a purge has replaced here.
     pub objects: Vec<SegmentId>,
-    /// Least snapshot of any deletion to come (R38). A manifest omits it: a lower one only merges fewer commits.
+    /// Least snapshot of any tombstone to come (R38). A manifest omits it: a lower one only merges fewer commits.
     pub floor: Ts,
 }
 
@@ -51,7 +51,7 @@ pub struct ReplicaState {
 pub struct Stage {
     pub holder: ChunkId,
     pub pieces: BTreeMap<u32, Piece>,
-    /// The times that the pieces change; empty if they change no row. A manifest stores only the hull.
+    /// The times that the write batches change; empty if they change no row. A manifest stores only the hull.
     pub times: TimeCover,
 }
 
@@ -66,11 +66,11 @@ pub struct Piece {
 pub struct Ended {
     /// `None`: aborted.
     pub commit: Option<Ts>,
-    /// Number and row count of each piece.
+    /// Number and row count of each write batch.
     pub pieces: Vec<(u32, u64)>,
 }
 
-/// A chunk's decision, and the other chunks that must learn it.
+/// A commit record, and the other chunks that must learn its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
     pub transaction: TransactionId,
@@ -92,7 +92,7 @@ impl ReplicaState {
         self.settled.get(&transaction.producer).is_some_and(|settled| settled.holds(transaction.sequence))
     }
 
-    /// The timestamp up to which neither a reader nor a deletion tells commits apart (R38).
+    /// The timestamp up to which neither a reader nor a tombstone tells commits apart (R38).
     #[must_use]
     pub fn merged_upto(&self) -> Ts {
         if self.floor == Ts(0) || is_planted(Bug::CommitsMergedPastDeletions) {
@@ -123,7 +123,7 @@ impl ReplicaState {
         }
     }
 
-    /// The record's deletions replace those of this replica, which may have purged others than the primary.
+    /// The record's tombstones replace those of this replica, which may have purged others than the primary.
     fn apply_tier(&mut self, tier: &TierV1) {
         if is_planted(Bug::OwnDeletionsKeptAtTier) {
             self.deletions.forget(|lsn| tier.deletions.iter().all(|listed| listed.lsn != lsn.0));
@@ -171,14 +171,14 @@ impl ReplicaState {
     }
 
     fn undo(&mut self, transaction: TransactionId, from: CommandId) {
-        // The pieces still count, without rows: a commit names the number of all pieces that were sent.
+        // The batches still count, without rows: a commit names the number of all batches that were sent.
         let pieces = self.stages.get_mut(&transaction).into_iter().flat_map(|stage| stage.pieces.values_mut());
         pieces.filter(|piece| piece.command >= from).for_each(|piece| piece.row_count = 0);
         let undone = self.deletions.undo(transaction, from);
         self.deletion_bytes -= undone.iter().map(|(_, deletion)| deletion.rows.memory_bytes()).sum::<usize>();
     }
 
-    /// Forgets the transactions that their producer reports as settled. A stage stays: only its holder ends it (R11).
+    /// Forgets the transactions that their producer reports as resolved. Only a commit record ends an intent (R11).
     fn settle(&mut self, producer: ProducerId, newly: &Settled) {
         let known = self.settled.entry(producer).or_default();
         if !known.join(newly) {

@@ -136,7 +136,7 @@ fn nothing_is_served_before_the_epoch_is_durable() {
 }
 
 #[test]
-fn a_restarted_process_serves_nothing_before_it_takes_office() {
+fn a_restarted_replica_serves_nothing_before_promotion() {
     let mut before = replica();
     appended(before.insert(&write(1, 0, WriteMode::OnePhase)));
     sync(&mut before);
@@ -160,7 +160,7 @@ fn a_duplicate_waits_for_its_original_and_gets_its_answer() {
 }
 
 #[test]
-fn an_old_schema_version_is_refused_but_a_duplicate_of_before_is_answered() {
+fn old_schema_versions_are_rejected_except_for_duplicates() {
     let mut replica = replica();
     let answer = appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
     sync(&mut replica);
@@ -182,7 +182,7 @@ fn below_the_low_water_mark_the_outcome_is_unknown() {
 }
 
 #[test]
-fn an_undecided_stage_outlives_the_low_water_mark() {
+fn undecided_intents_outlive_the_low_water_mark() {
     let mut replica = replica();
     appended(replica.insert(&stage(1, 0, OTHER)));
     appended(replica.insert(&Write { settled: below(5), ..write(5, 0, WriteMode::OnePhase) }));
@@ -193,7 +193,7 @@ fn an_undecided_stage_outlives_the_low_water_mark() {
 }
 
 #[test]
-fn the_holder_commits_above_every_participants_reads_and_its_own() {
+fn commits_lie_above_the_reads_of_all_participants() {
     for (own_read, expected) in [(15, 21), (33, 34)] {
         let mut replica = replica();
         appended(replica.insert(&stage(1, 0, CHUNK)));
@@ -211,7 +211,7 @@ fn the_holder_commits_above_every_participants_reads_and_its_own() {
 }
 
 #[test]
-fn a_commit_without_the_whole_stage_becomes_an_abort() {
+fn a_commit_with_missing_batches_aborts() {
     for staged in [0, 1] {
         let mut replica = replica();
         for piece in 0..staged {
@@ -226,18 +226,18 @@ fn a_commit_without_the_whole_stage_becomes_an_abort() {
 }
 
 #[test]
-fn only_the_holder_decides_and_only_participants_resolve() {
+fn only_the_record_chunk_decides_and_only_participants_resolve() {
     let mut replica = replica();
     appended(replica.insert(&stage(1, 0, OTHER)));
     appended(replica.insert(&stage(2, 0, CHUNK)));
     sync(&mut replica);
     assert!(matches!(replica.decide(&decide(1, true, 1)), Err(Refusal::Protocol(_))));
     assert!(matches!(replica.resolve(&resolve(2, Some(50))), Err(Refusal::Protocol(_))));
-    assert!(matches!(replica.resolve(&resolve(3, Some(50))), Err(Refusal::Protocol(_))), "no stage here");
+    assert!(matches!(replica.resolve(&resolve(3, Some(50))), Err(Refusal::Protocol(_))), "no intent here");
 }
 
 #[test]
-fn undecided_is_a_promise_to_commit_above_the_askers_snapshot() {
+fn undecided_transactions_commit_above_the_readers_snapshot() {
     let mut replica = replica();
     appended(replica.insert(&stage(1, 0, CHUNK)));
     sync(&mut replica);
@@ -248,7 +248,7 @@ fn undecided_is_a_promise_to_commit_above_the_askers_snapshot() {
 }
 
 #[test]
-fn unknown_is_the_same_promise() {
+fn unknown_transactions_commit_above_the_readers_snapshot() {
     let mut replica = replica();
     assert_eq!(replica.outcome(&question(1, 60)), Ok(Step::Done(Answer::Unknown)));
     appended(replica.insert(&stage(1, 0, CHUNK)));
@@ -267,7 +267,7 @@ fn the_outcome_of_a_one_phase_write_is_told_once_it_is_synced() {
 }
 
 #[test]
-fn a_reader_asks_for_foreign_stages_only() {
+fn readers_look_up_only_foreign_intents() {
     let mut replica = replica();
     appended(replica.insert(&stage(1, 0, OTHER)));
     assert!(replica.foreign_stages().is_empty(), "not synced: its acknowledgement will carry this read");
@@ -280,7 +280,7 @@ fn a_reader_asks_for_foreign_stages_only() {
 }
 
 #[test]
-fn an_abort_is_kept_even_where_no_stage_came() {
+fn an_abort_is_logged_without_an_intent() {
     let mut replica = replica();
     appended(replica.resolve(&resolve(1, None)));
     sync(&mut replica);
@@ -290,7 +290,7 @@ fn an_abort_is_kept_even_where_no_stage_came() {
 }
 
 #[test]
-fn what_was_given_up_can_be_appended_again() {
+fn rejected_records_can_be_appended_again() {
     let mut replica = replica();
     appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
     sync(&mut replica);
@@ -325,7 +325,7 @@ fn a_replay_keeps_the_unacknowledged_tail_aside_and_honours_cuts() {
 }
 
 #[test]
-fn a_retired_holder_aborts_even_a_stage_that_is_pending() {
+fn a_retired_record_chunk_aborts_pending_intents() {
     let mut replica = replica();
     appended(replica.insert(&stage(1, 0, CHUNK)));
     appended(replica.retire());

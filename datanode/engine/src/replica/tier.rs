@@ -1,4 +1,4 @@
-//! The records that let go of a chunk's past: the floor of its commit timestamps (R38), and the tier record (R39).
+//! The records that end a chunk's history: the floor of its commit timestamps (R38), and the tier record (R39).
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::requests::Step;
 use crate::record::{Body, LogRecord, TierV1};
 
 impl Replica {
-    /// Refuses older snapshots from now on, and tells all replicas that no later deletion has one.
+    /// Rejects older snapshots from now on, and tells all replicas that no later tombstone has one.
     pub fn raise_floor(&mut self, epoch: Epoch, floor: Ts) -> Result<Step<()>, Refusal> {
         self.check(epoch)?;
         if floor <= self.state.floor {
@@ -36,7 +36,7 @@ impl Replica {
         if is_quiet { Ok(self.appended()) } else { Err(self.being_written()) }
     }
 
-    /// Refuses a round that began at `begun` if the log has grown since.
+    /// Rejects a round that began at `begun` if the log has grown since.
     pub fn check_quiet_since(&self, epoch: Epoch, begun: Lsn) -> Result<(), Refusal> {
         if self.quiet_end(epoch)? == begun || is_planted(Bug::TieredDespiteWrites) {
             return Ok(());

@@ -29,7 +29,7 @@ enum Phase {
 }
 
 impl Replica {
-    /// The answer to a repeated write, or the reason to refuse it; `None` when the write is new (R10).
+    /// The answer to a repeated write, or the reason to reject it; `None` when the write is new (R10).
     pub fn known(&self, write: &Write) -> Result<Option<Step<WriteAnswer>>, Refusal> {
         self.check(write.epoch)?;
         let id = write.transaction;
@@ -44,7 +44,7 @@ impl Replica {
             (_, Some((lsn, row_count))) => Ok(Some(self.step(lsn, WriteAnswer { commit: None, row_count }))),
             (Phase::Unknown, None) => Ok(self.planted_duplicate(id)),
             (Phase::Staged { holder }, None) if write.mode == (WriteMode::Stage { holder }) => Ok(None),
-            _ => Err(Refusal::Protocol(format!("piece {} does not fit transaction {id}", write.piece))),
+            _ => Err(Refusal::Protocol(format!("batch {} does not fit transaction {id}", write.piece))),
         }
     }
 
@@ -55,7 +55,7 @@ impl Replica {
         }
         self.check_write(write)?;
         if write.deleted.is_some() {
-            // R31: a commit at or below this snapshot would put the transaction's new rows under its own deletion.
+            // R31: a commit at or below this snapshot would put the transaction's new rows under its own tombstone.
             self.max_read = self.max_read.max(write.snapshot);
         }
         let standing = match write.mode {
@@ -90,11 +90,11 @@ impl Replica {
         write.deleted.as_ref().map_or(Ok(()), |rows| self.check_unchanged(write.transaction, write.snapshot, rows))
     }
 
-    /// Refuses with a conflict when another transaction has deleted one of the rows since the snapshot, or is about to
+    /// Rejects with a conflict when another transaction has deleted one of the rows since the snapshot, or is about to
     /// delete one (R20).
     pub fn check_unchanged(&self, transaction: TransactionId, snapshot: Ts, rows: &DeletedRows) -> Result<(), Refusal> {
         if snapshot < self.state.horizon {
-            return Err(Refusal::Conflict(format!("what changed since snapshot {snapshot} is not known any more")));
+            return Err(Refusal::Conflict(format!("snapshot {snapshot} is too old to check for write conflicts")));
         }
         let conflicts = |deletion: &Deletion| deletion.conflicts(transaction, snapshot, rows);
         let pending = self.log.pending().filter(|_| !is_planted(Bug::ConflictCheckedEarly));
@@ -106,8 +106,8 @@ impl Replica {
         Ok(())
     }
 
-    /// The holder decides (R11). A commit becomes an abort unless all pieces of the stage are here, so that no later
-    /// request can commit the transaction.
+    /// Appends the commit record (R11). A commit becomes an abort unless all batches of the write intent are here, so
+    /// that no later request can commit the transaction.
     pub fn decide(&mut self, decide: &Decide) -> Result<Step<Decision>, Refusal> {
         self.check(decide.epoch)?;
         let transaction = decide.transaction;
@@ -117,7 +117,7 @@ impl Replica {
             Phase::Staged { holder } if holder != self.chunk => {
                 return Err(Refusal::Protocol(format!("chunk {holder} decides transaction {transaction}")));
             }
-            // Pending pieces count: the decision follows them in the log, and never survives without them.
+            // Pending batches count: the commit record follows them in the log, and never survives without them.
             Phase::Staged { .. } => self.row_counts(transaction).count() == decide.pieces as usize,
             Phase::Unknown => false,
         };
@@ -127,14 +127,14 @@ impl Replica {
         Ok(Step::Wait { lsn, answer: commit.into() })
     }
 
-    /// Aborts a transaction whose holder this chunk is, unless it is decided already (R13, R14).
+    /// Aborts a transaction whose commit record belongs in this chunk, unless it is decided already (R13, R14).
     pub fn abandon(&mut self, transaction: TransactionId) -> Result<Step<Decision>, Refusal> {
         let (chunk, epoch, participants) = (self.chunk, self.set.epoch, Vec::new());
         self.decide(&Decide { chunk, epoch, transaction, commit: false, max_read: Ts(0), participants, pieces: 0 })
     }
 
-    /// Closes a dropped chunk for writes and aborts what it has not decided. After the step its decisions are complete
-    /// (R14).
+    /// Closes a dropped chunk for writes and aborts its undecided transactions. After the step its commit records are
+    /// complete (R14).
     pub fn retire(&mut self) -> Result<Step<()>, Refusal> {
         self.check(self.set.epoch)?;
         self.is_retired = true;
@@ -147,7 +147,7 @@ impl Replica {
         Ok(self.step(self.appended(), ()))
     }
 
-    /// Logs a decision at a participant. The commit record may be pending, if it precedes this one in the WAL (R47).
+    /// Logs an outcome at a participant. The commit record may be pending, if it precedes this one in the WAL (R47).
     pub fn log_outcome(&mut self, resolve: &Resolve) -> Result<Step<()>, Refusal> {
         self.check(resolve.epoch)?;
         let Resolve { transaction, commit, .. } = *resolve;
@@ -157,20 +157,20 @@ impl Replica {
             Phase::Ended { .. } => refused("was resolved differently"),
             Phase::Settled => Ok(Step::Done(())),
             Phase::Staged { holder } if holder == self.chunk => refused("is decided here, not resolved"),
-            Phase::Unknown if commit.is_some() => refused("has no stage here"),
-            // An abort is logged even without a stage, so that a stage that arrives later is refused.
+            Phase::Unknown if commit.is_some() => refused("has no write intent here"),
+            // An abort is logged even without a write intent, so that a late one is rejected.
             Phase::Staged { .. } | Phase::Unknown => {
                 Ok(Step::Wait { lsn: self.append(Body::Resolve { transaction, commit }), answer: () })
             }
         }
     }
 
-    /// Discards everything that the transaction staged from this command on.
+    /// Discards the transaction's write intent from this command on.
     pub fn undo(&mut self, undo: &Undo) -> Result<Step<()>, Refusal> {
         let Undo { epoch, transaction, from, pieces, .. } = *undo;
         self.check(epoch)?;
         match self.phase(transaction) {
-            // R10: later pieces are sent only after the original was answered. A late duplicate must spare them.
+            // R10: later write batches are sent only after the original was answered. A late duplicate must spare them.
             Phase::Staged { .. } if self.last_piece(transaction) >= Some(pieces) => Ok(Step::Done(())),
             Phase::Staged { .. } => Ok(Step::Wait { lsn: self.append(Body::Undo { transaction, from }), answer: () }),
             Phase::Unknown => Ok(Step::Done(())),
@@ -180,7 +180,7 @@ impl Replica {
         }
     }
 
-    /// Logs the wish to compress the chunk in an order, or to decompress it. The answer is the wish's LSN.
+    /// Logs a request to compress the chunk in an order, or to decompress it. The answer is the request's LSN.
     pub fn wish(&mut self, epoch: Epoch, order: Option<RowOrder>) -> Result<Step<Lsn>, Refusal> {
         self.check(epoch)?;
         let lsn = self.append(Body::Compression(order));
@@ -198,7 +198,7 @@ impl Replica {
             }
             Phase::Settled => return Err(settled(question.transaction)),
             Phase::Staged { .. } => Answer::Undecided,
-            // The promise holds for an unknown transaction, too: its stage may still arrive and be committed.
+            // The promise holds for an unknown transaction, too: its write intent may still arrive and be committed.
             Phase::Unknown => Answer::Unknown,
         };
         self.max_read = self.max_read.max(question.snapshot);
@@ -215,7 +215,7 @@ impl Replica {
         Ok(self.step(self.log.pending().rfind(is_seen).map_or(Lsn(0), |record| record.lsn), ()))
     }
 
-    /// Refuses a snapshot below the horizon, since row versions that it needs may be gone (R24).
+    /// Rejects a snapshot below the GC horizon, since row versions that it needs may be gone (R24).
     pub fn check_history(&self, snapshot: Ts) -> Result<(), Refusal> {
         let horizon = self.state.horizon;
         if snapshot >= horizon || is_planted(Bug::HorizonIgnored) {
@@ -224,7 +224,7 @@ impl Replica {
         Err(Refusal::Snapshot { snapshot, reason: format!("the history before {horizon} is not kept any more") })
     }
 
-    /// Refuses a read of a transaction that was aborted here. It would miss its own writes (R13).
+    /// Rejects a read of a transaction that was aborted here. It would miss its own writes (R13).
     pub fn check_reader(&self, own: Option<(TransactionId, CommandId)>) -> Result<(), Refusal> {
         let is_aborted = |id| self.state.ended.get(id).is_some_and(|ended| ended.commit.is_none());
         match &own {
@@ -233,12 +233,12 @@ impl Replica {
         }
     }
 
-    /// All undecided transactions with acknowledged rows here, each with its holder.
+    /// All undecided transactions with acknowledged rows here, each with its commit record's chunk.
     pub fn stages(&self) -> impl Iterator<Item = (TransactionId, ChunkId)> + '_ {
         self.state.stages.iter().map(|(id, stage)| (*id, stage.holder))
     }
 
-    /// A time that no row in the log exceeds, whether committed, staged or pending.
+    /// A time that no row in the log exceeds, whether committed, undecided or pending.
     #[must_use]
     pub fn time_max(&self) -> i64 {
         let committed = self.state.invalidations.0.iter().map(|range| range.time);
@@ -247,8 +247,8 @@ impl Replica {
         committed.chain(staged).chain(pending).map(|(_, max)| max).fold(i64::MIN, i64::max)
     }
 
-    /// Stages whose holders a reader must ask. A stage that this chunk decides commits above every snapshot read here.
-    /// So do the later rows of a stage that has none yet.
+    /// Write intents whose commit records a reader must look up. An intent that this chunk decides commits above every
+    /// snapshot read here. So do the later rows of an intent that has none yet.
     #[must_use]
     pub fn foreign_stages(&self) -> Vec<(TransactionId, ChunkId)> {
         let with_rows = self.state.stages.iter().filter(|(_, stage)| stage.times.hull().is_some());
@@ -267,7 +267,7 @@ impl Replica {
             .unwrap_or_else(|| if self.state.is_settled(id) { Phase::Settled } else { Phase::Unknown })
     }
 
-    /// The LSN to wait for and the row count of a piece that is in the log.
+    /// The LSN to wait for and the row count of a write batch that is in the log.
     fn piece(&self, id: TransactionId, number: u32) -> Option<(Lsn, u64)> {
         let pending = self.log.pending_of(id).filter_map(rows_of).find(|(_, rows)| rows.piece == number);
         let staged = || Some((Lsn(0), self.state.stages.get(&id)?.pieces.get(&number)?.row_count));
@@ -281,13 +281,13 @@ impl Replica {
         self.row_counts(id).count()
     }
 
-    /// The greatest number among the pieces of a stage.
+    /// The greatest number among the write batches of a write intent.
     fn last_piece(&self, id: TransactionId) -> Option<u32> {
         let staged = self.state.stages.get(&id).and_then(|stage| stage.pieces.keys().next_back().copied());
         self.log.pending_of(id).filter_map(rows_of).map(|(_, rows)| rows.piece).chain(staged).max()
     }
 
-    /// The row count of each piece of the transaction that is in the log.
+    /// The row count of each write batch of the transaction that is in the log.
     fn row_counts(&self, id: TransactionId) -> impl Iterator<Item = u64> {
         let staged = self.state.stages.get(&id).into_iter().flat_map(|stage| stage.pieces.values());
         let ended = self.state.ended.get(&id).into_iter().flat_map(|ended| &ended.pieces);
@@ -325,5 +325,5 @@ fn rows_of(record: &LogRecord) -> Option<(Lsn, &RowsBody)> {
 }
 
 fn settled(transaction: TransactionId) -> Refusal {
-    Refusal::OutcomeUnknown(format!("transaction {transaction} is settled"))
+    Refusal::OutcomeUnknown(format!("transaction {transaction} is already resolved"))
 }

@@ -1,4 +1,4 @@
-//! Applies acknowledged records to a chunk's rows. Primaries, backups and recovery all come through here.
+//! Applies acknowledged records to a chunk's rows. Primaries, other replicas and recovery all come through here.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Memory budget of all scans of a shard. A scan that finds too little free memory waits, and is refused when that
+//! Memory budget of all scans of a shard. A scan that finds too little free memory waits, and is rejected when that
 //! takes too long. Scans whose results nobody reads are counted apart ([`super::unread`]), so that no scan waits for a
 //! client that does not read.
 
@@ -12,7 +12,7 @@ use super::unread::{Unread, UnreadScans};
 use crate::pace::wait_at_most;
 use crate::pace::{Signal, executor};
 
-/// Most scans that may wait for memory; further ones are refused at once.
+/// Most scans that may wait for memory; further ones are rejected at once.
 const WAITING_MAX: usize = 1024;
 
 pub struct ScanBudget {
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn who_finds_no_memory_waits_until_it_is_given_back() {
+    fn scans_wait_for_released_memory() {
         simulate(1, async {
             let budget = ScanBudget::new(100, Duration::from_secs(5));
             let first = take(&budget, 80).await.unwrap();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_too_long_is_refused_with_53200_and_too_many_at_once_with_53300() {
+    fn timeouts_give_53200_and_too_many_waiters_53300() {
         simulate(2, async {
             let budget = ScanBudget::new(100, Duration::from_secs(5));
             let mut all = take(&budget, 1000).await.unwrap();
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_the_memory_of_a_scan_that_is_not_read() {
+    fn unread_scans_block_no_other_scan() {
         simulate(3, async {
             let budget = ScanBudget::new(100, Duration::from_secs(5));
             let memory = ScanMemory::new(&budget);

@@ -1,4 +1,4 @@
-//! Images of chunks for backups (R35): a manifest that has every commit up to a snapshot, and the files that it names.
+//! Chunk backups (R35): a manifest that has every commit up to a snapshot, and the files that it names.
 
 use std::rc::Rc;
 
@@ -50,7 +50,7 @@ pub struct ChunkForm {
     pub is_tiered: bool,
 }
 
-/// The bytes of one segment, checked against their checksums. A backup of rotten bytes would be none.
+/// The bytes of one segment, checked against their checksums, so that no corruption enters a backup.
 pub struct SegmentBytes<'a, D: Disk> {
     chunk: &'a Chunk<D>,
     file: SegmentFile<D::File>,
@@ -61,8 +61,8 @@ pub struct SegmentBytes<'a, D: Disk> {
 }
 
 impl<D: Disk> Shard<D> {
-    /// The chunk's form, if no commit above `since` has changed it and no stage may have. An image at `since` then
-    /// holds for every snapshot that has been read here.
+    /// The chunk's form, if no commit above `since` has changed it and no write intent may have. A chunk backup at
+    /// `since` then holds for every snapshot that has been read here.
     pub fn unchanged_form(&self, id: ChunkId, epoch: Epoch, since: Ts) -> Result<Option<ChunkForm>, Refusal> {
         let chunk = self.inner().chunk(id)?;
         let state = chunk.state.borrow();
@@ -80,7 +80,7 @@ impl<D: Disk> Shard<D> {
         }))
     }
 
-    /// [`Self::begin_read`] must come first. `resolved` has the commits that the holders of its stages have told.
+    /// [`Self::begin_read`] must come first. `resolved` has the commits of the chunk's write intents.
     ///
     /// # Errors
     /// `Snapshot` if rows that the snapshot sees are purged.

@@ -41,7 +41,7 @@ pub struct Chunk<D: Disk> {
     pub directory: PathBuf,
     pub state: RefCell<ChunkState<D>>,
     life: Cell<ChunkLife>,
-    /// Locked while a wish for compression is logged and carried out. Locked before the shard's turn for rewrites.
+    /// Locked while a compression request is logged and carried out. Locked before the shard's rewrite lock.
     pub wishing: Mutex<()>,
     /// Locked while segments are rewritten, or the chunk is removed. Locked before `flushing`.
     pub rewriting: Mutex<()>,
@@ -83,7 +83,7 @@ pub struct ChunkState<D: Disk> {
     pub segments: Vec<Rc<LiveSegment<D::File>>>,
     pub files: ChunkFiles<D>,
     pub timers: ChunkTimers,
-    /// Whether a rewrite has its turn. A tier record waits meanwhile, since it replaces all segments.
+    /// Whether a rewrite is running. A tier record waits meanwhile, since it replaces all segments.
     pub is_rewritten: bool,
     pub tracked_keys: Vec<TrackedKey>,
 }
@@ -97,7 +97,7 @@ pub struct TrackedKey {
     pub tracker: SeriesTracker,
 }
 
-/// Facts about a chunk's folder.
+/// Facts about a chunk's directory.
 pub struct ChunkFiles<D: Disk> {
     pub has_manifest: bool,
     /// The facts of the manifest on disk that the next one must respect (R31).
@@ -122,7 +122,7 @@ pub struct ChunkTimers {
     pub oldest_row: Option<Instant>,
     /// Time of the first decision about a run that the manifest does not know yet.
     pub decided_since: Option<Instant>,
-    /// A moment, and the sorted LSNs of the deletions that were committed by then. Their rows can be purged once the
+    /// A moment, and the sorted LSNs of the tombstones that were committed by then. Their rows can be purged once the
     /// history has passed since that moment.
     pub purge_mark: Option<(Instant, Rc<[Lsn]>)>,
     /// Arrival time of the last record with rows, in a chunk with objects.
@@ -148,7 +148,7 @@ impl<D: Disk> Chunk<D> {
         })
     }
 
-    /// The id and the folder, by which a segment is opened.
+    /// The id and the directory, by which a segment is opened.
     pub fn folder(&self) -> (ChunkId, &Path) {
         (self.id, &self.directory)
     }
@@ -166,7 +166,7 @@ impl<D: Disk> Chunk<D> {
         self.life.set(self.life.get().after(event));
     }
 
-    /// Refuses a file that a scan has opened after the replica was given up. A copy may have brought other rows under
+    /// Rejects a file that a scan has opened after the replica was given up. A copy may have brought other rows under
     /// the same name.
     pub fn check_not_replaced(&self) -> Result<(), EngineError> {
         if self.is_removed() && !self.state.borrow().replica.role().leads() {
@@ -276,13 +276,13 @@ impl<D: Disk> ChunkState<D> {
         self.replica.state().deletions.all().into_iter().map(|(_, deletion)| deletion)
     }
 
-    /// The current deletions, for a reader of segments.
+    /// The current tombstones, for a reader of segments.
     pub fn chunk_deletions(&self) -> ChunkDeletions {
         let list = self.replica.state().deletions.clone();
         ChunkDeletions { upto: list.newest(), list, schema: Arc::clone(&self.schema), time: self.sort.time }
     }
 
-    /// The deletions that may hide rows wrongly, because an older release has erased commit timestamps that they need.
+    /// The tombstones that may hide rows wrongly, because an older release has erased commit timestamps that they need.
     pub fn doubted_deletions(&self) -> impl Iterator<Item = Rc<Deletion>> {
         let has_erased = self.segments.iter().any(|segment| segment.stored.has_erased_commits());
         self.deletions().filter(move |deletion| has_erased && deletion.snapshot < self.replica.state().horizon)

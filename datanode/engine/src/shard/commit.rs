@@ -32,7 +32,7 @@ pub struct CommitQueue<D: Disk> {
     pub is_deferring: Cell<bool>,
     /// Time of the next sync, while the queue has only deferred records.
     deferred_until: Cell<Option<Instant>>,
-    /// Whether the log ends with a mark.
+    /// Whether the log ends with a marker.
     pub is_marked: Cell<bool>,
     pub mark_wanted: Cell<bool>,
     /// Raised when no log file is ready to follow the active one.
@@ -118,7 +118,7 @@ impl<D: Disk> Inner<D> {
 
     async fn commit(&self, records: &[LogRecord], authors: Vec<Author<D>>) -> Result<(), EngineError> {
         if self.is_read_only() && !self.wal.has_room(records) {
-            // Refused without a try: filling a new file with zeros until the disk is full takes long.
+            // Rejected without a try: filling a new file with zeros until the disk is full takes long.
             self.give_up(authors, &read_only());
             return Ok(());
         }
@@ -183,7 +183,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Refuses the batch and everything queued behind it: none of it is in the log.
+    /// Rejects the batch and everything queued behind it: none of it is in the log.
     fn give_up(&self, authors: Vec<Author<D>>, refusal: &Refusal) {
         let behind = self.commits.records.take().into_iter().map(|(_, author)| author);
         let mut chunks = BTreeMap::new();
@@ -215,7 +215,7 @@ impl<D: Disk> Inner<D> {
 
     /// Ends the shard, since nobody knows what the disk holds. Waiting callers learn only that the outcome is unknown.
     pub fn fail(&self, error: EngineError) {
-        error!(shard = %self.options.shard, %error, "the shard cannot go on");
+        error!(shard = %self.options.shard, %error, "shard stopped after a fatal error");
         let unknown = Refusal::OutcomeUnknown(error.to_string());
         self.life.enter(ShardLife::Failed(Rc::new(error)));
         self.commits.records.borrow_mut().clear();
@@ -233,7 +233,7 @@ impl<D: Disk> Inner<D> {
                 && let Err(error) = self.wal.make_ready().await
             {
                 // Retried after the next batch. If a new file is needed before, the writers get the error.
-                self.note_background(error, "could not make a log file ready");
+                self.note_background(error, "could not preallocate a WAL file");
             }
             wanted.await;
         }

@@ -60,12 +60,12 @@ impl<D: Disk> Inner<D> {
         while self.life.is_running() {
             let wanted = self.rewrites.due.next();
             if let Err(error) = self.remove_left().await {
-                self.note_background(error, "files of old segments stay until the next start");
+                self.note_background(error, "could not delete old segments; left for restart");
             }
             if self.follow_next_wish(executor::now()).await {
                 continue;
             }
-            // Purges and compactions take turns: steady writes would otherwise keep deleted rows for ever.
+            // Purges and compactions alternate: steady writes would otherwise keep deleted rows for ever.
             let compaction = self.pick_compaction(executor::now());
             if let Some(chunk) = &compaction {
                 self.compact_noted(chunk).await;
@@ -91,7 +91,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Waits for the right to rewrite the chunk. The chunk may be removed meanwhile, and a copy may have its folder.
+    /// Waits for the right to rewrite the chunk. The chunk may be removed meanwhile, and a copy may have its directory.
     pub async fn take_turn<'a>(&'a self, chunk: &'a Rc<Chunk<D>>) -> Result<Turn<'a, D>, EngineError> {
         let locks = [self.rewrites.turn.lock().await, chunk.rewriting.lock().await];
         if chunk.is_leaving() {

@@ -1,8 +1,8 @@
 //! Compression of a chunk: all its decided rows are sorted in one order and fully encoded. A compressed chunk still
 //! accepts rows, which stay uncompressed until the chunk is compressed again.
 //!
-//! The primary logs the wish, and each replica rewrites its own files. A wish stays in the manifest until it is carried
-//! out, so neither a crash nor a failover loses it.
+//! The primary logs the request, and each replica rewrites its own files. A request stays in the manifest until it is
+//! carried out, so neither a crash nor a failover loses it.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -118,7 +118,7 @@ impl<D: Disk> Shard<D> {
         self.inner().chunk(chunk).ok().map(|chunk| chunk.state.borrow().sizes())
     }
 
-    /// Logs a wish, then carries it out on this replica.
+    /// Logs a compression request, then carries it out on this replica.
     async fn wish<T: 'static>(
         &self,
         chunk: Rc<Chunk<D>>,
@@ -131,7 +131,7 @@ impl<D: Disk> Shard<D> {
             let _wishing = chunk.wishing.lock().await;
             let lsn = inner.start(&chunk, |state| state.replica.wish(epoch, order))?.finish().await?;
             let done = carry_out(&inner, &chunk, lsn).await;
-            // The background loop takes over a wish that failed.
+            // The background loop retries a request that failed.
             inner.rewrites.due.raise();
             done.map_err(|error| Refusal::from(inner.fail_if_unsynced(error)))
         };
@@ -140,7 +140,7 @@ impl<D: Disk> Shard<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    /// Carries out a wish that no request works on: at a backup, or after a crash. False when none is due.
+    /// Runs a compression request without a caller: on another replica, or after a crash. False when none is due.
     pub async fn follow_next_wish(self: &Rc<Self>, now: Instant) -> bool {
         let is_due =
             |chunk: &Rc<Chunk<D>>| !self.is_read_only() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
@@ -151,7 +151,7 @@ impl<D: Disk> Inner<D> {
                 Some(order) => self.compress_chunk(&chunk, wish.lsn, order).await.map(drop),
                 None => self.decompress_chunk(&chunk, wish.lsn).await.map(drop),
             };
-            self.note_rewrite(&chunk, followed, "a chunk's compression was not changed; it will be tried again");
+            self.note_rewrite(&chunk, followed, "could not compress or decompress chunk; will retry");
             return true;
         }
         false
@@ -163,7 +163,7 @@ impl<D: Disk> Inner<D> {
         wishing.into_iter().flat_map(|id| self.chunk(id)).collect()
     }
 
-    /// Ends a wish that asks for what the chunk is already.
+    /// Ends a compression request that would change nothing.
     async fn dismiss_wish(&self, chunk: &Chunk<D>, wish: Lsn) -> Result<(), EngineError> {
         self.edit_manifest(chunk, |manifest| manifest.state.fulfil_wish(wish)).await?;
         chunk.state.borrow_mut().replica.fulfil_wish(wish);
@@ -269,7 +269,7 @@ impl<D: Disk> ChunkState<D> {
         Ok(RowOrder { segment_by, order_by })
     }
 
-    /// Whether a wish would change nothing, and need not be logged.
+    /// Whether a compression request would change nothing, and need not be logged.
     fn is_as_wished(&self, order: Option<&RowOrder>) -> bool {
         let current = self.files.compression.as_ref().map(|compression| compression.order.order());
         self.replica.state().wish.is_none() && current.as_ref() == order && !self.sizes().has_uncompressed_rows

@@ -1,4 +1,4 @@
-//! Copies of a chunk for followers (R9): segments, then the manifest that names them. The log brings the rest.
+//! Copies of a chunk for lagging replicas (R9): segments, then the manifest that names them. The log brings the rest.
 //! Objects stay where they are.
 //!
 //! A copy goes in rounds. Each round flushes the chunk and sends the segments that are new. The last round is the one
@@ -127,8 +127,8 @@ impl<D: Disk> Shard<D> {
         Ok(Round { manifest, _segments: state.segments.iter().chain(&state.files.garbage).cloned().collect() })
     }
 
-    /// Replaces a follower's replica by a copy of the spec's epoch that reaches at least to `upto`, and opens it. A
-    /// crash leaves the old replica, none, or the whole copy.
+    /// Replaces a lagging replica by a copy of the spec's epoch that reaches at least to `upto`, and opens it. A crash
+    /// leaves the old replica, none, or the whole copy.
     pub async fn receive_chunk(
         &self,
         spec: ChunkSpec,
@@ -159,7 +159,7 @@ impl<D: Disk> Shard<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    /// Takes in a chunk whose folder is complete.
+    /// Takes in a chunk whose directory is complete.
     pub(super) fn admit(&self, id: ChunkId, state: ChunkState<D>) {
         self.count_deletions(0, state.replica.state().deletion_bytes);
         let chunk = Chunk::new(id, &self.options, state, &self.rewrites.due);
@@ -214,7 +214,7 @@ impl<D: Disk> Inner<D> {
                 Some(CopyPart::Manifest(bytes)) => {
                     return Ok((manifest::from_payload(&bytes).map_err(Refusal::Protocol)?, received));
                 }
-                None => return Err(Refusal::Unavailable(format!("the copy of chunk {id} was given up"))),
+                None => return Err(Refusal::Unavailable(format!("the copy of chunk {id} was canceled"))),
             };
             let (file, position) = match open.take() {
                 Some((of, file, position)) if of == segment && position.is_multiple_of(BLOCK_BYTES) => (file, position),

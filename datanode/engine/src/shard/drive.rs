@@ -36,7 +36,7 @@ impl<D: Disk> Inner<D> {
         }
         self.drive(chunk, |state| {
             let step = step(state);
-            // A new epoch may refuse earlier callers. This caller must not be among them.
+            // A new epoch may reject earlier callers. This caller must not be among them.
             self.carry_out(chunk, state);
             if matches!(step, Ok(Step::Wait { .. })) {
                 self.commits.hurry();
@@ -83,7 +83,7 @@ impl<D: Disk> Inner<D> {
                     self.enqueue(record, Author::Replica(Rc::clone(chunk)));
                 }
                 Effect::Refuse { after, refusal } => {
-                    // The refused records may be cut, and others take their place.
+                    // The rejected records may be cut, and others take their place.
                     state.footprints.clear();
                     state.pending.refuse_after(after, &refusal);
                 }
@@ -93,7 +93,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Tells the background loops what the chunk's acknowledged records ask of them.
+    /// Schedules the background work that the chunk's acknowledged records need.
     pub fn note_work(&self, chunk: &Chunk<D>) {
         let state = chunk.state.borrow();
         let folded = state.replica.state();

@@ -19,7 +19,7 @@ pub struct Due {
     leftovers: RefCell<BTreeSet<ChunkId>>,
     /// Chunks with deleted rows.
     deletions: RefCell<BTreeSet<ChunkId>>,
-    /// Chunks with a wish for compression.
+    /// Chunks with a compression request.
     wishes: RefCell<BTreeSet<ChunkId>>,
 }
 

@@ -1,5 +1,5 @@
-//! Ends of transactions that their gateway did not end: the undecided ones of this shard, and the decisions of chunks
-//! whose table was dropped (R13, R14).
+//! Resolution of abandoned transactions: the write intents of this shard, and the commit records of chunks whose table
+//! was dropped (R13, R14).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,10 +21,10 @@ use crate::scan::{BATCH_ROWS_MAX, Scan};
 pub struct OpenStage {
     pub chunk: ChunkId,
     pub transaction: TransactionId,
-    /// The chunk that decides the transaction.
+    /// The commit record's chunk.
     pub holder: ChunkId,
-    /// Whether an older release may have written the stage, which could drop the holder without passing on its
-    /// decision.
+    /// Whether an older release may have written the intent. That release could drop a commit record before its
+    /// participants knew the outcome.
     pub is_old: bool,
 }
 
@@ -32,7 +32,7 @@ pub struct OpenStage {
 pub struct Stages {
     /// Chunks that may have some.
     pub chunks: RefCell<BTreeSet<ChunkId>>,
-    /// Stages found at the start in a log that an older release may have written.
+    /// Write intents found at the start in a log that an older release may have written.
     old: BTreeSet<(ChunkId, TransactionId)>,
     /// Outcomes that the log contained of chunks that are removed.
     past_outcomes: BTreeMap<TransactionId, Option<Ts>>,
@@ -49,7 +49,7 @@ impl Stages {
 }
 
 impl<D: Disk> Inner<D> {
-    /// Whether a stage of an older release is still undecided.
+    /// Whether a write intent of an older release is still undecided.
     pub fn has_old_stages(&self) -> bool {
         self.stages.old.iter().any(|(id, transaction)| {
             self.chunk(*id).is_ok_and(|chunk| chunk.state.borrow().replica.state().stages.contains_key(transaction))
@@ -79,7 +79,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Stops the chunk from accepting rows, and aborts every transaction that it has not decided. Returns all its
-    /// decisions; `None`: the chunk is not here.
+    /// commit records; `None`: the chunk is not here.
     pub async fn retire_chunk(&self, id: ChunkId) -> Result<Option<Vec<Verdict>>, Refusal> {
         let inner = self.inner();
         inner.check_alive()?;
@@ -100,14 +100,14 @@ impl<D: Disk> Shard<D> {
         chunk.state.borrow().replica.stages().map(|(transaction, _)| transaction).collect()
     }
 
-    /// Ends a transaction at a holder that is being dropped; `None`: the chunk is not here.
+    /// Ends a transaction at its commit record's chunk, which is being dropped; `None`: the chunk is not here.
     pub async fn abandon(&self, id: ChunkId, transaction: TransactionId) -> Result<Option<Decision>, Refusal> {
         let Ok(chunk) = self.inner().chunk(id) else { return Ok(None) };
         self.retire(&chunk).await?;
         self.inner().step(id, |state| state.replica.abandon(transaction)).await.map(Some)
     }
 
-    /// Whether an older release may have written the stage, which could drop a holder without passing on its decision.
+    /// Whether an older release, which could drop a commit record too early, may have written the intent.
     #[must_use]
     pub fn is_old_stage(&self, chunk: ChunkId, transaction: TransactionId) -> bool {
         self.inner().stages.old.contains(&(chunk, transaction))

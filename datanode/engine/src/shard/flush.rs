@@ -108,7 +108,7 @@ impl<D: Disk> Inner<D> {
             self.mark_if_quiet();
             if self.is_idle() {
                 if let Err(error) = self.release_log().await {
-                    self.note_background(error, "log files that are not needed stay");
+                    self.note_background(error, "could not release obsolete WAL files");
                 }
                 self.flushes.is_asleep.set(true);
                 wanted.await;
@@ -125,7 +125,7 @@ impl<D: Disk> Inner<D> {
             && self.chunks.borrow().values().all(|chunk| chunk.state.borrow().is_at_rest())
     }
 
-    /// Requests a mark in the log after a tick without writes. Each mark costs a sync, so there are no more of them.
+    /// Requests a marker in the log after a tick without writes. Each marker costs a sync, so there are no more.
     fn mark_if_quiet(&self) {
         if !self.commits.is_marked.get() && self.flushes.is_quiet.replace(true) {
             self.commits.mark_wanted.set(true);
@@ -149,7 +149,7 @@ impl<D: Disk> Inner<D> {
 
     /// Waits while too many segments of the chunk overlap, so that flushes do not make segments faster than compaction
     /// merges them. Memory fills meanwhile and writers wait, but only for half of the time after which they are
-    /// refused.
+    /// rejected.
     async fn let_compaction_catch_up(&self, chunk: &Chunk<D>) {
         let now = executor::now();
         let waited_since = self.memory_awaited_since().unwrap_or(now);
@@ -300,7 +300,7 @@ impl<D: Disk> Inner<D> {
         self.store_manifest(chunk, &mut capture.manifest, &fresh).await?;
         let rows: u64 = fresh.iter().map(|segment| segment.rows).sum();
         let elapsed = executor::now() - started;
-        debug!(task = "flush", chunk = %chunk.id, rows, segments = fresh.len(), ?elapsed, "flushed");
+        debug!(task = "flush", chunk = %chunk.id, rows, segments = fresh.len(), ?elapsed, "flushed memtable");
         Ok(fresh)
     }
 
@@ -464,7 +464,7 @@ impl<D: Disk> Inner<D> {
     /// Releases log files whose records are all covered by manifests.
     pub async fn release_log(&self) -> Result<(), EngineError> {
         self.flushes.unreleased.set(0);
-        // Only the old log files tell the next start that these stages must not be presumed aborted.
+        // Only the old log files tell the next start that these write intents must not be presumed aborted.
         if self.has_old_stages() {
             return Ok(());
         }
@@ -486,7 +486,7 @@ impl<D: Disk> ChunkState<D> {
                 self.timers.oldest_row = Some(executor::now());
             }
             let deletions = Deletions::new(self.deletions().collect(), &self.schema, self.sort.time);
-            self.memtable.restore(frozen, &deletions).expect("rows that could be staged can be read");
+            self.memtable.restore(frozen, &deletions).expect("the rows of a write intent can be read");
         }
         self.pins.unflushed = self.pins.flushing.take().or(self.pins.unflushed);
         self.files.garbage.extend(garbage);
@@ -494,7 +494,7 @@ impl<D: Disk> ChunkState<D> {
     }
 }
 
-/// One part for the committed rows, and one for each stage.
+/// One part for the committed rows, and one for each write intent.
 fn parts<F: crate::disk::DiskFile>(capture: &Capture<F>) -> Vec<Part> {
     let schema = capture.schema.arrow();
     let unsorted = |batches: Vec<RecordBatch>, commits| Unsorted { schema: schema.clone(), batches, commits };

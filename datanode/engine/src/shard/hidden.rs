@@ -1,4 +1,4 @@
-//! Rows of a chunk's segments that deletions hit. The first reader that uses a row group after a deletion finds these
+//! Rows of a chunk's segments that tombstones hit. The first reader that uses a row group after a tombstone finds these
 //! rows, and the segment keeps them. A look-up of a few rows tests only those.
 
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use crate::pace::breathe;
 use crate::segment::{RowGroupRows, SegmentReader};
 use crate::visibility::View;
 
-/// Rows whose deletions are searched without a pause: some 200 us.
+/// Rows whose tombstones are searched without a pause: some 200 us.
 const STEP_ROWS: usize = 2048;
 
-/// The deletions of a chunk when a reader asked for them.
+/// The tombstones of a chunk when a reader asked for them.
 #[derive(Clone)]
 pub struct ChunkDeletions {
     pub list: DeletionList,
-    /// LSN of the last deletion at that time.
+    /// LSN of the last tombstone at that time.
     pub upto: Lsn,
     /// The columns that their hashes cover. A hash under another schema may miss its row.
     pub schema: Arc<TableSchema>,
@@ -33,7 +33,7 @@ pub struct ChunkDeletions {
 }
 
 impl<F: DiskFile> LiveSegment<F> {
-    /// Finds the rows that are hit by deletions since the last call.
+    /// Finds the rows that are hit by tombstones since the last call.
     pub async fn find_hits(&self, reader: &SegmentReader<F>, deletions: &ChunkDeletions) -> Result<(), EngineError> {
         if self.may_be_hit(Span { after: self.hits.upto(), upto: deletions.upto }, self.stored.time, deletions) {
             for row_group in 0..reader.row_groups().len() {
@@ -72,7 +72,7 @@ impl<F: DiskFile> LiveSegment<F> {
         Ok(count)
     }
 
-    /// The deletions that were not matched with a row group yet; `None` if none of them can hit it.
+    /// The tombstones that were not matched with a row group yet; `None` if none of them can hit it.
     pub fn unmatched(&self, reader: &SegmentReader<F>, row_group: usize, deletions: &ChunkDeletions) -> Option<Span> {
         let span = Span { after: self.hits.upto_in(row_group), upto: deletions.upto };
         if span.after >= span.upto {
@@ -85,7 +85,7 @@ impl<F: DiskFile> LiveSegment<F> {
         None
     }
 
-    /// Which of a few whole rows no deletion of the span hides from the reader.
+    /// Which of a few whole rows no tombstone of the span hides from the reader.
     pub fn left_of(
         &self,
         rows: &RowGroupRows,
@@ -115,7 +115,7 @@ impl<F: DiskFile> LiveSegment<F> {
         deletions.list.has_any(span, |deletion| self.may_hit(deletion, time))
     }
 
-    /// Whether the statement of the deletion may have seen a row of the segment with one of these times.
+    /// Whether the statement of the tombstone may have seen a row of the segment with one of these times.
     fn may_hit(&self, deletion: &Deletion, time: Option<(i64, i64)>) -> bool {
         deletion.rows.overlaps(time)
             && (self.run.is_some() || self.stored.commits.is_none_or(|(min, _)| min <= deletion.snapshot.0))

@@ -1,4 +1,4 @@
-//! The rows of one segment that deletions hit: a run-length bitmap for each row group and deletion.
+//! The rows of one segment that tombstones hit: a run-length bitmap for each row group and tombstone.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
@@ -14,14 +14,14 @@ use crate::visibility::View;
 
 #[derive(Default)]
 pub struct Hits {
-    /// LSN of the last deletion that was matched with all row groups.
+    /// LSN of the last tombstone that was matched with all row groups.
     upto: Cell<Lsn>,
     by_row_group: RefCell<BTreeMap<usize, GroupHits>>,
 }
 
 #[derive(Default)]
 struct GroupHits {
-    /// LSN of the last deletion that was matched with this row group alone.
+    /// LSN of the last tombstone that was matched with this row group alone.
     upto: Lsn,
     committed: Vec<Hit>,
     undecided: Vec<Hit>,
@@ -31,7 +31,7 @@ struct GroupHits {
     newest: Ts,
 }
 
-/// The rows of one row group that one deletion hits.
+/// The rows of one row group that one tombstone hits.
 pub struct Hit {
     deletion: Rc<Deletion>,
     bitmap: BitmapV3,
@@ -51,12 +51,12 @@ impl Hits {
         self.upto.get()
     }
 
-    /// LSN of the last deletion that was matched with a row group.
+    /// LSN of the last tombstone that was matched with a row group.
     pub fn upto_in(&self, row_group: usize) -> Lsn {
         self.by_row_group.borrow().get(&row_group).map_or(Lsn(0), |group| group.upto).max(self.upto())
     }
 
-    /// Adds a row group's hits of the deletions up to this LSN. Another reader may have added some of them meanwhile.
+    /// Adds a row group's hits of the tombstones up to this LSN. Another reader may have added some of them meanwhile.
     pub fn add(&self, row_group: usize, upto: Lsn, hits: impl IntoIterator<Item = Hit>) {
         let known = self.upto_in(row_group);
         let mut by_row_group = self.by_row_group.borrow_mut();
@@ -71,18 +71,18 @@ impl Hits {
         self.upto.set(self.upto().max(upto));
     }
 
-    /// Rows that a rewrite leaves out, sorted, by row group: the rows of purged deletions, and rows that the
+    /// Rows that a rewrite leaves out, sorted, by row group: the rows of purged tombstones, and rows that the
     /// transaction of a run both wrote and deleted, which no other reader ever sees.
     pub fn to_leave_out(&self, own: Option<TransactionId>, purged: &[Rc<Deletion>]) -> BTreeMap<usize, Vec<u32>> {
         let purged: HashSet<*const Deletion> = purged.iter().map(Rc::as_ptr).collect();
-        // A deletion that was rolled back to a savepoint never gets a commit timestamp.
+        // A tombstone that was rolled back to a savepoint never gets a commit timestamp.
         let is_own = |deletion: &Deletion| Some(deletion.transaction) == own && deletion.commit().is_some();
         let goes = |deletion: &Rc<Deletion>| is_own(deletion) || purged.contains(&Rc::as_ptr(deletion));
         let all = self.by_row_group.borrow();
         all.iter().filter_map(|(row_group, group)| Some((*row_group, rows_of(group.all(), goes)?))).collect()
     }
 
-    /// Rows that these deletions hit, by row group.
+    /// Rows that these tombstones hit, by row group.
     pub fn of(&self, deletions: &[Rc<Deletion>]) -> BTreeMap<usize, Vec<u32>> {
         self.to_leave_out(None, deletions)
     }
@@ -92,7 +92,7 @@ impl Hits {
         self.by_row_group.borrow_mut().get_mut(&row_group)?.hidden(view)
     }
 
-    /// The bitmaps of the chunk's current deletions, for a manifest.
+    /// The bitmaps of the chunk's current tombstones, for a manifest.
     pub fn store(&self, segment: SegmentId, deletions: &DeletionList) -> Option<SegmentBitmapsV3> {
         let matched = Span { after: Lsn(0), upto: self.upto() };
         let is_kept =
@@ -123,7 +123,7 @@ impl GroupHits {
         self.committed.iter().chain(&self.undecided)
     }
 
-    /// A reader that sees all committed deletions shares their rows with other readers, however many they are.
+    /// A reader that sees all committed tombstones shares their rows with other readers, however many they are.
     fn hidden(&mut self, view: &View) -> Option<Rc<[u32]>> {
         self.note_outcomes();
         if !view.sees(self.newest) {
@@ -139,7 +139,7 @@ impl GroupHits {
     }
 
     fn note_outcomes(&mut self) {
-        // No purge rewrites the segment for a deletion that was rolled back, so its hits would stay for ever.
+        // No purge rewrites the segment for a tombstone that was rolled back, so its hits would stay for ever.
         self.undecided.retain(|hit| !hit.deletion.is_undone());
         let known = self.committed.len();
         self.committed.extend(self.undecided.extract_if(.., |hit| hit.deletion.commit().is_some()));
@@ -161,7 +161,7 @@ fn united(rows: &[u32], more: &[u32]) -> Rc<[u32]> {
     all.into()
 }
 
-/// The sorted rows of the deletions that count; `None` without any.
+/// The sorted rows of the tombstones that count; `None` without any.
 fn rows_of<'a>(hits: impl IntoIterator<Item = &'a Hit>, counts: impl Fn(&Rc<Deletion>) -> bool) -> Option<Vec<u32>> {
     let runs = hits.into_iter().filter(|hit| counts(&hit.deletion)).flat_map(|hit| &hit.bitmap.runs);
     let mut rows: Vec<u32> = runs.flat_map(|(first, length)| *first..first + length).collect();

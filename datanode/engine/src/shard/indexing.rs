@@ -56,7 +56,7 @@ impl<D: Disk> Inner<D> {
     pub async fn index_next(self: &Rc<Self>, now: Instant) -> bool {
         let Some(chunk) = self.pick_indexing(now) else { return false };
         let indexed = self.index_segment(&chunk).await;
-        self.note_rewrite(&chunk, indexed, "a segment did not get its indexes; it will be tried again");
+        self.note_rewrite(&chunk, indexed, "could not build indexes for segment; will retry");
         true
     }
 
@@ -89,7 +89,7 @@ impl<D: Disk> Inner<D> {
         let mut rewrite = Rewrite::of_one(chunk, segment, RowEdit::Keep);
         rewrite.order = by_key.unwrap_or(rewrite.order);
         self.rewrite(&rewrite, CompressionChange::Keep).await?;
-        info!(task = "indexing", chunk = %chunk.id, rows, "gave a segment its indexes");
+        info!(task = "indexing", chunk = %chunk.id, rows, "built indexes for segment");
         self.finish_rewrite(rewrite).await
     }
 

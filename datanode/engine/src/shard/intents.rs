@@ -77,14 +77,14 @@ impl<D: Disk> Shard<D> {
         let begin = |ChunkState { replica, footprints, .. }: &mut ChunkState<D>| {
             replica.begin_scan(epoch, snapshot, |replica, id| is_relevant(footprints, replica, id))
         };
-        // A pending record that is refused fails its writer only. The reader looks again.
+        // A pending record that is rejected fails its writer only. The reader looks again.
         while self.inner().start(&chunk, begin)?.finish().await.is_err() {}
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
         Ok(state.replica.foreign_intents(snapshot, |replica, id| is_relevant(&state.footprints, replica, id)))
     }
 
-    /// Whether holders must be asked, and their commits logged, before the write is appended (R19).
+    /// Whether commit records must be looked up, and their commits logged, before the write is appended (R19).
     #[must_use]
     pub fn lacks_outcomes_for(&self, write: &Write) -> bool {
         self.inner().chunk(write.chunk).is_ok_and(|chunk| chunk.state.borrow().replica.lacks_outcomes_for(write))

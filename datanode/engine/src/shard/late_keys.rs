@@ -77,7 +77,7 @@ impl<D: Disk> ChunkState<D> {
         &self.tracked_keys[at].tracker
     }
 
-    /// A time that no row exceeds, whether committed, staged or pending.
+    /// A time that no row exceeds, whether committed, undecided or pending.
     fn newest_time(&self, position: usize) -> i64 {
         let segments = self.segments.iter().filter(|_| !is_planted(Bug::StoredTimesForgotten));
         let stored = segments.map(|segment| segment.stored.time.map_or(i64::MAX, |(_, max)| max));

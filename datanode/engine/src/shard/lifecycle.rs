@@ -18,7 +18,7 @@ pub struct Lifecycle {
 pub enum ShardLife {
     #[default]
     Running,
-    /// Refuses new requests, and answers the queued ones.
+    /// Rejects new requests, and answers the queued ones.
     Closing,
     /// Nobody knows what the disk holds. The owner ends the process.
     Failed(Rc<EngineError>),

@@ -41,7 +41,7 @@ pub struct LiveSegment<F: DiskFile> {
     pages: RefCell<Option<Rc<FilePages>>>,
     /// Number of the last use, by which the open segments are sorted.
     pub last_use: Cell<Option<u64>>,
-    /// Rows of the segment that deletions hit.
+    /// Rows of the segment that tombstones hit.
     pub hits: Hits,
     /// The result of [`SegmentReader::filter_bytes`], once the file was checked against indexes.
     pub filter_bytes: OnceCell<Vec<(ColumnId, Option<u64>)>>,

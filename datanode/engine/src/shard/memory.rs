@@ -14,7 +14,7 @@ use crate::deletion::DeletedRows;
 use crate::disk::Disk;
 use crate::pace::{Signal, executor, wait_at_most};
 
-/// Most transactions whose writes may wait for memory; further ones are refused at once.
+/// Most transactions whose writes may wait for memory; further ones are rejected at once.
 const WAITING_WRITERS_MAX: usize = 256;
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub struct WriteMemory {
     pending_bytes: Cell<usize>,
     /// Memory of undecided transactions' rows in memtables.
     pub staged_bytes: Cell<usize>,
-    /// Memory of the listed deletions, which no flush frees.
+    /// Memory of the listed tombstones, which no flush frees.
     deletion_bytes: Cell<usize>,
     pub freed: Signal,
     pub waiting_writers: WaitingWriters,
@@ -44,7 +44,7 @@ impl<D: Disk> Inner<D> {
         self.memory.pending_bytes.set(self.memory.pending_bytes.get() + state.pending.bytes() - pending);
         self.memory.bytes.set(self.memory.bytes.get() + state.memory_bytes() - memory);
         self.memory.staged_bytes.set(self.memory.staged_bytes.get() + state.memtable.staged_bytes() - staged);
-        assert!(self.memory.staged_bytes.get() <= self.memory_bytes(), "staged rows are a part of all rows");
+        assert!(self.memory.staged_bytes.get() <= self.memory_bytes(), "write intents are part of all rows");
         result
     }
 
@@ -56,12 +56,12 @@ impl<D: Disk> Inner<D> {
         self.memory.deletion_bytes.set(self.held_deletion_bytes());
     }
 
-    /// Notes that the memory of a chunk's deletions has changed.
+    /// Notes that the memory of a chunk's tombstones has changed.
     pub fn count_deletions(&self, before: usize, after: usize) {
         self.memory.deletion_bytes.set(self.memory.deletion_bytes.get() + after - before);
     }
 
-    /// Refuses a deletion that does not fit. Waiting is no use: only a purge frees this memory.
+    /// Rejects a tombstone that does not fit. Waiting is no use: only a purge frees this memory.
     pub fn check_room_for(&self, deleted: &DeletedRows) -> Result<(), Refusal> {
         let bytes_max = self.options.deletion_bytes_max;
         if self.memory.deletion_bytes.get() + deleted.memory_bytes() <= bytes_max {
@@ -86,9 +86,9 @@ impl<D: Disk> Inner<D> {
         self.memory_bytes() > self.options.memtable_bytes_max / 4 * 3
     }
 
-    /// Whether a backup or follower may take more records. Replicas get a quarter more memory than local writers, so
-    /// that writers wait first. Only memory that this shard can free by itself stops a replica: two nodes that are full
-    /// of pending records would wait for each other.
+    /// Whether a replica may take more records from its primary. Replicas get a quarter more memory than local writers,
+    /// so that writers wait first. Only memory that this shard can free by itself stops a replica: two nodes that are
+    /// full of pending records would wait for each other.
     pub fn has_room_for_replica(&self, state: &ChunkState<D>) -> bool {
         let bytes_max = self.options.memtable_bytes_max;
         let is_written = state.replica.appended() == state.replica.durable();

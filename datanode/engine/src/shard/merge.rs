@@ -77,7 +77,7 @@ impl MergeTarget {
         Ok(GroupRows { commits: is_left.values().set_indices().map(|row| commits[row]).collect(), batch })
     }
 
-    /// R31: no row gets a lower commit timestamp. No reader needs one below the horizon, but a deletion may.
+    /// R31: no row gets a lower commit timestamp. No reader needs one below the GC horizon, but a tombstone may.
     fn kept(&self, commit: Ts) -> u64 {
         if commit <= self.erased_upto { 0 } else { commit.max(self.merged_upto).0 }
     }

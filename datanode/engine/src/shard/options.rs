@@ -25,7 +25,7 @@ pub const PAGE_CACHE_BYTES_MAX_DEFAULT: usize = 128 << 20;
 #[derive(Clone, Debug)]
 pub struct ShardOptions {
     pub shard: ShardId,
-    /// Folder of this shard alone; created when it is missing.
+    /// Directory of this shard alone; created when it is missing.
     pub directory: PathBuf,
     pub cluster: ClusterId,
     pub node: NodeId,
@@ -42,9 +42,9 @@ pub struct ShardOptions {
     pub flush_age: Duration,
     /// How long deleted rows are kept for snapshots from before their deletion.
     pub history: Duration,
-    /// Memory of the deletions that are listed until their purge. Above it, writes that delete rows are refused.
+    /// Memory of the tombstones that are listed until their purge. Above it, writes that delete rows are rejected.
     pub deletion_bytes_max: usize,
-    /// How long a write or a scan waits for memory before it is refused.
+    /// How long a write or a scan waits for memory before it is rejected.
     pub memory_wait: Duration,
     /// Memory of compaction and compression.
     pub rewrite_bytes_max: usize,
@@ -131,7 +131,7 @@ pub struct Written {
     pub row_count: u64,
 }
 
-/// Findings of a shard when it opened.
+/// The result of a shard's recovery.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryReport {
     pub chunks: usize,

@@ -84,7 +84,7 @@ impl<D: Disk> Shard<D> {
             let state = chunk.state.borrow();
             let has_rows = || append.records.iter().any(|record| matches!(record.body, Body::Rows(_)));
             if inner.is_read_only() && (has_rows() || append.previous > state.replica.appended()) {
-                // A backup without space stays silent, so that its primary goes on without it.
+                // An in-sync replica without space stays silent, so that its primary goes on without it.
                 return;
             }
             if !inner.has_room_for_replica(&state) {
@@ -112,7 +112,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Gives one tick to the replicas that need it. Chunks that are not being copied share one budget for retained
-    /// records, since a dead follower would otherwise cost that budget for each of its chunks.
+    /// records, since a dead lagging replica would otherwise cost that budget for each of its chunks.
     pub fn tick(&self) {
         let (inner, now) = (self.inner(), executor::now());
         let mut budget = inner.options.replication.retained_bytes_max;
@@ -146,7 +146,7 @@ impl<D: Disk> Shard<D> {
         Some(self.inner().chunk(chunk).ok()?.state.borrow().table)
     }
 
-    /// Chunks with pending records. After a start they pin the log until a primary takes office.
+    /// Chunks with pending records. After a start they pin the log until a primary is promoted.
     #[must_use]
     pub fn chunks_with_pending(&self) -> Vec<ChunkId> {
         let chunks = self.inner().chunks.borrow();

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_side_by_side_are_left_alone() {
+    fn disjoint_segments_are_not_merged() {
         let runs: Vec<_> = (0..7).map(|n| run(n, 1 << 20, (n as i64 * 10, n as i64 * 10 + 9))).collect();
         assert!(picked(&runs).is_empty());
         let large: Vec<_> = (0..100).map(|n| run(n, LARGE, (n as i64 * 10, n as i64 * 10 + 9))).collect();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn eight_over_one_moment_are_allowed_and_of_nine_those_of_a_size_are_put_together() {
+    fn a_ninth_overlap_merges_segments_of_similar_size() {
         let mut runs: Vec<_> = (0..8).map(|n| run(n, LARGE, (0, 100))).collect();
         assert!(picked(&runs).is_empty());
         runs.push(run(8, LARGE, (50, 60)));
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn small_segments_are_put_together_eight_at_a_time_the_oldest_first() {
+    fn small_segments_merge_in_eights_oldest_first() {
         let runs: Vec<_> = (0..16).map(|n| run(n, 10_000 + n, (n as i64 * 10, n as i64 * 10 + 9))).collect();
         assert_eq!(picked(&runs), [0, 1, 2, 3, 4, 5, 6, 7]);
         let apart: Vec<_> = (0..8).map(|n| run(n, if n == 3 { LARGE } else { 10_000 }, (n as i64, n as i64))).collect();
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn tiny_segments_that_pile_up_are_put_together_many_at_a_time() {
+    fn tiny_segments_merge_in_bulk() {
         let mut runs: Vec<_> = (0..100).map(|n| run(n, 10_000, (0, 100))).collect();
         runs[20].bytes = LARGE;
         assert_eq!(picked(&runs), Vec::from_iter(0..20));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_between_and_overlaps_comes_along() {
+    fn jobs_include_overlapping_segments_in_between() {
         let mut runs = vec![run(0, 10, (0, 100)), run(1, 10, (0, 40)), run(2, 10, (90, 100))];
         runs.extend((3..11).map(|n| run(n, LARGE, (90, 200))));
         let picked = picked(&runs);

@@ -1,6 +1,6 @@
 //! Frees the space of deleted rows (R24). Snapshots from before the deletion cannot be read afterwards, so deleted rows
 //! are first kept for [`super::ShardOptions::history`]. A change of the table's columns purges at once, because
-//! deletions name rows by the values of all columns.
+//! tombstones name rows by the values of all columns.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,16 +19,16 @@ use crate::deletion_list::{Listed, Span};
 use crate::disk::Disk;
 use crate::error::EngineError;
 
-/// Least time between two looks at a chunk whose deletions cannot be purged yet.
+/// Least time between two looks at a chunk whose tombstones cannot be purged yet.
 const LOOK_AFTER: Duration = Duration::from_secs(1);
 /// Histories after which a tiered chunk that is still being written is purged on each replica's disk. Until then a
 /// round may purge it, which a write would spoil (R39).
 const TIERED_HISTORIES: u32 = 3;
 
-/// The committed deletions that a purge takes.
+/// The committed tombstones that a purge takes.
 pub enum Purgeable {
     All,
-    /// The deletions with these sorted LSNs.
+    /// The tombstones with these sorted LSNs.
     Marked(Rc<[Lsn]>),
 }
 
@@ -42,8 +42,8 @@ impl<D: Disk> Shard<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    /// Raises the horizon, rewrites the segments without the deleted rows, and then forgets the deletions. Each step
-    /// leaves a state that readers, a crash and a copy may meet (R31).
+    /// Raises the GC horizon, rewrites the segments without the deleted rows, and then forgets the tombstones. Each
+    /// step leaves a state that readers, a crash and a copy may meet (R31).
     async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, which: &Purgeable) -> Result<(), EngineError> {
         let _turn = self.take_turn(chunk).await?;
         // Chosen before the flush, so that all rows that they hit are in segments that the manifest knows as committed.
@@ -89,11 +89,11 @@ impl<D: Disk> Inner<D> {
         Ok(rows)
     }
 
-    /// The next chunk whose deleted rows were kept for long enough, with the deletions to purge. Otherwise the time
-    /// until the next look, if any chunk has deletions.
+    /// The next chunk whose deleted rows were kept for long enough, with the tombstones to purge. Otherwise the time
+    /// until the next look, if any chunk has tombstones.
     pub fn next_purge(&self, now: Instant) -> Result<(Rc<Chunk<D>>, Purgeable), Option<Duration>> {
         let mut wait = None::<Duration>;
-        // The most urgent purge so far: one that records wait for, or else the one with the oldest mark.
+        // The most urgent purge so far: one that records wait for, or else the one with the oldest marker.
         let mut next: Option<(Option<Instant>, Rc<Chunk<D>>, Purgeable)> = None;
         let chunks = self.chunks.borrow();
         self.rewrites.due.retain_deletions(|id| {
@@ -131,14 +131,14 @@ impl<D: Disk> Inner<D> {
         if purged.is_ok() {
             chunk.state.borrow_mut().timers.purge_mark = None;
         }
-        self.note_rewrite(chunk, purged, "deleted rows were not removed; it will be tried again");
+        self.note_rewrite(chunk, purged, "could not purge deleted rows; will retry");
     }
 }
 
 impl<D: Disk> ChunkState<D> {
-    /// Whether the chunk can take this schema now. Deletions name rows by the values of all columns, so they must be
+    /// Whether the chunk can take this schema now. Tombstones name rows by the values of all columns, so they must be
     /// purged before a column is dropped. Deleted rows may have NULLs, so they must be purged before a column refuses
-    /// NULL. Neither holds for a change that only takes back what came after the last deletion, as a ROLLBACK does.
+    /// NULL. Neither holds for a change that only takes back what came after the last tombstone, as a ROLLBACK does.
     pub fn is_prepared_for(&self, schema: &TableSchema) -> bool {
         !self.replica.state().deletions.has_committed()
             || !self.schema.is_narrowed_by(schema)
@@ -164,14 +164,14 @@ impl<D: Disk> ChunkState<D> {
             && self.timers.written_at.is_none_or(|at| at < limit)
     }
 
-    /// The deletions that were kept for their history.
+    /// The tombstones that were kept for their history.
     pub fn expired_deletions(&self, now: Instant, history: Duration) -> Vec<Listed> {
         let marked = self.timers.purge_mark.iter().filter(|(since, _)| now - *since >= history);
         let listed = |lsn: &Lsn| Some((*lsn, self.replica.state().deletions.get(*lsn)?));
         marked.flat_map(|(_, lsns)| lsns.iter()).filter_map(listed).collect()
     }
 
-    /// The chunk's mark, which is set now if it has none. History counts from a deletion's commit and not from its
+    /// The chunk's marker, which is set now if it has none. History counts from a tombstone's commit and not from its
     /// record, since snapshots that were taken while its transaction was open still need the rows (R24).
     fn purge_mark(&mut self, now: Instant) -> Option<(Instant, Rc<[Lsn]>)> {
         if self.timers.purge_mark.is_none() && self.replica.state().deletions.has_committed() {

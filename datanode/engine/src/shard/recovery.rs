@@ -7,13 +7,13 @@
 //! | B | no manifest, the log describes the chunk from its first record | before its first flush ended | from the log |
 //! | C | records of a chunk without description, its removal later in the log | while it was removed | removed again |
 //! | D | records of a chunk without description or removal | no | damage |
-//! | E | a folder with segments, no manifest, not in the log | no | damage |
+//! | E | a directory with segments, no manifest, not in the log | no | damage |
 //! | F | segments that the manifest does not name | during a flush or a rewrite, or before its cleanup | deleted |
 //! | G | a segment that the manifest names is missing | no | damage |
 //! | H | manifests, but no log | no | damage |
 //! | I | a chunk that had a manifest, as the log says, and has neither that nor a logged removal | no | damage |
 //! | J | records from before the arrival that the manifest names | | skipped: they are of a former replica |
-//! | K | the beginning of an arrival, and no manifest | while a copy was received | the folder is deleted |
+//! | K | the beginning of an arrival, and no manifest | while a copy was received | the directory is deleted |
 //! | L | a gap in a chunk's records that no later cut voids | no | damage |
 //!
 //! Records that the log does not know to be acknowledged stay pending, until a primary keeps or cuts them (R8).
@@ -57,8 +57,8 @@ pub struct Covered {
 /// Facts from the log about transactions that an older release may have left without a chunk that decides them.
 #[derive(Debug, Default)]
 pub struct Past {
-    /// Whether an older release wrote part of the log, and may have dropped the holder of a stage without passing on
-    /// its decision.
+    /// Whether an older release wrote part of the log, and may have dropped a commit record before its write intents
+    /// were resolved.
     pub is_old: bool,
     /// Outcomes that chunks knew before they were removed.
     pub outcomes: BTreeMap<TransactionId, Option<Ts>>,
@@ -71,7 +71,7 @@ pub(super) async fn recover<D: Disk>(
 ) -> Result<Recovered<D>, EngineError> {
     let chunks_directory = layout::chunks_directory(&options.directory);
     disk.create_directory(&chunks_directory).await?;
-    // If a power cut took away the name of this folder, everything in it would be lost.
+    // If a power cut took away the name of this directory, everything in it would be lost.
     if let Some(above) = options.directory.parent().filter(|above| !above.as_os_str().is_empty()) {
         disk.sync_directory(above).await?;
     }
@@ -114,7 +114,7 @@ pub(super) async fn recover<D: Disk>(
     Ok(Recovered { wal, chunks: recovery.chunks, report, past, removed: recovery.removed, covered: recovery.covered })
 }
 
-/// Row A. Returns the numbers of all chunk folders.
+/// Row A. Returns the numbers of all chunk directories.
 async fn load_manifests<D: Disk>(
     disk: &D,
     options: &ShardOptions,
@@ -162,7 +162,7 @@ async fn refuse_missing_log<D: Disk>(
     Ok(())
 }
 
-/// Row I: without the log's list, a chunk whose folder is lost would come back as an empty one.
+/// Row I: without the log's list, a chunk whose directory is lost would come back as an empty one.
 fn refuse_lost_chunks<D: Disk>(
     chunks_directory: &Path,
     listed: &BTreeSet<ChunkId>,
@@ -282,7 +282,7 @@ fn replay_into<D: Disk>(state: &mut ChunkState<D>, file: u64, record: &LogRecord
     state.apply_ripe()
 }
 
-/// Rows E, F, G: leaves only the files in the folder that its manifest names.
+/// Rows E, F, G: leaves only the files in the directory that its manifest names.
 async fn sweep<D: Disk>(
     disk: &D,
     chunks_directory: &Path,
@@ -320,7 +320,7 @@ async fn sweep<D: Disk>(
     Ok(())
 }
 
-/// Deletes a chunk's folder, the manifest first: without it the other files mean nothing.
+/// Deletes a chunk's directory, the manifest first: without it the other files mean nothing.
 pub(super) async fn remove_folder<D: Disk>(disk: &D, chunks_directory: &Path, id: ChunkId) -> Result<(), EngineError> {
     let directory = chunks_directory.join(id.to_string());
     let mut names = match disk.list(&directory).await {

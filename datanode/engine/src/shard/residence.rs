@@ -23,12 +23,12 @@ use crate::record::{Local, LogRecord, SpecBody};
 pub struct Removals {
     /// Chunks that were removed in this process or in its log. They come back only as copies.
     pub gone: RefCell<BTreeSet<ChunkId>>,
-    /// Log file with the record that tells recovery to delete a chunk's folder.
+    /// Log file with the record that tells recovery to delete a chunk's directory.
     pub pins: RefCell<BTreeMap<ChunkId, u64>>,
     busy: RefCell<BTreeSet<ChunkId>>,
 }
 
-/// The sole right to delete or fill a chunk's folder.
+/// The sole right to delete or fill a chunk's directory.
 pub struct FolderClaim<'a>(&'a Removals, ChunkId);
 
 impl<D: Disk> Shard<D> {
@@ -44,8 +44,8 @@ impl<D: Disk> Shard<D> {
         self.open_chunk(spec).await
     }
 
-    /// Gives a replica its role in an epoch. A primary takes office and the table's newest schema before this returns
-    /// (R3). An in-sync replica that is not here is damage.
+    /// Gives a replica its role in an epoch. A primary is promoted and logs the table's newest schema before this
+    /// returns (R3). An in-sync replica that is not here is damage.
     pub async fn open_chunk(&self, spec: ChunkSpec) -> Result<(), Refusal> {
         let inner = self.inner();
         inner.check_alive()?;
@@ -107,7 +107,7 @@ impl<D: Disk> Inner<D> {
         Refusal::Corruption(format!("chunk {chunk} is missing: neither {} nor the log has it", directory.display()))
     }
 
-    /// Logs the chunk's removal, then deletes its files. The caller has claimed the folder.
+    /// Logs the chunk's removal, then deletes its files. The caller has locked the directory.
     pub async fn remove(&self, chunk: &Rc<Chunk<D>>) -> Result<(), Refusal> {
         chunk.note_removal(Removal::Asked);
         let removed = Refusal::OutcomeUnknown("the chunk was removed".to_owned());
@@ -133,7 +133,7 @@ impl<D: Disk> Inner<D> {
         self.delete_folder(chunk.id).await
     }
 
-    /// Logs a record about a chunk's folder. The log keeps it until the folder is deleted or complete.
+    /// Logs a record about a chunk's directory. The log keeps it until the directory is deleted or complete.
     pub async fn log_local(&self, chunk: ChunkId, epoch: Epoch, local: Local) -> Result<(), Refusal> {
         self.check_alive()?;
         let (waiter, started) = Started::waiting(());

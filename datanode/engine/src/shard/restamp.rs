@@ -1,6 +1,6 @@
-//! Gives rows the commit timestamps back that the purge of an older release has erased.
+//! Restores the commit timestamps that the purge of an older release has erased.
 //!
-//! That purge stored 0 for all commits up to the horizon. A listed deletion with a snapshot below the horizon then
+//! That purge stored 0 for all commits up to the horizon. A listed tombstone with a snapshot below the horizon then
 //! hides equal rows that its statement never saw. The log tells which rows were committed when, for as long as it has
 //! their records. Equal rows are interchangeable, so any of them may take such a timestamp. No row is added, and a
 //! second run finds nothing to do.
@@ -39,7 +39,7 @@ struct Erased {
     hash: u128,
 }
 
-/// The rows in the log that deletions name although their statements did not see them.
+/// The rows in the log that tombstones name although their statements did not see them.
 struct Unseen {
     doubted: Vec<Rc<Deletion>>,
     time: Option<ColumnId>,
@@ -48,7 +48,7 @@ struct Unseen {
 }
 
 impl<D: Disk> Inner<D> {
-    /// Restores the timestamps that the chunk's deletions need. Runs before the shard serves or releases its log.
+    /// Restores the timestamps that the chunk's tombstones need. Runs before the shard serves or releases its log.
     pub async fn restamp(&self, chunk: &Rc<Chunk<D>>, covered: &Covered) -> Result<(), EngineError> {
         let _rewriting = chunk.rewriting.lock().await;
         let mut unseen = Unseen::new(&chunk.state.borrow());
@@ -146,7 +146,7 @@ impl Unseen {
         Ok(())
     }
 
-    /// Notes the rows that a transaction has left, where a deletion names them that did not see the commit.
+    /// Notes the rows that a transaction has left, where a tombstone names them that did not see the commit.
     fn note_commit(&mut self, pieces: &[&RowsBody], commit: Ts) -> Result<(), String> {
         let blind: Vec<_> = self.doubted.iter().filter(|deletion| deletion.snapshot < commit).cloned().collect();
         let own: Vec<_> = pieces.iter().filter_map(|piece| deletion_of(piece)).map(Rc::new).collect();

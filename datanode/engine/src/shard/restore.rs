@@ -1,5 +1,5 @@
-//! Fills a new chunk from an image (R37). Files get the chunk's identity as they arrive. Only those with deleted rows
-//! or with commits above the cut are rewritten.
+//! Fills a new chunk from a chunk backup (R37). Files get the chunk's identity as they arrive. Only those with deleted
+//! rows or with commits above the cut are rewritten.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -35,7 +35,7 @@ pub struct Image {
     pub cut: Ts,
 }
 
-/// The segments of an image come in the order of its manifest.
+/// The segments of a chunk backup come in the order of its manifest.
 #[derive(Clone, Debug)]
 pub enum ImagePart {
     /// Begins a segment with its last bytes, from the footer on.
@@ -48,11 +48,11 @@ impl<D: Disk> Shard<D> {
     /// Whether [`Self::restore_chunk`] has filled a chunk that no statement has seen yet.
     #[must_use]
     pub fn is_restored(&self, id: ChunkId, cut: Ts) -> bool {
-        // Only a restore gives a chunk a horizon before its first deletion.
+        // Only a restore gives a chunk a GC horizon before its first tombstone.
         self.inner().chunk(id).is_ok_and(|chunk| chunk.state.borrow().replica.state().horizon >= cut)
     }
 
-    /// Gives a chunk that has only this replica, and no rows, those of an image. A repeated call changes nothing.
+    /// Gives a chunk that has only this replica, and no rows, those of a chunk backup. A repeated call changes nothing.
     /// A crash leaves all rows or none.
     pub async fn restore_chunk(
         &self,
@@ -101,7 +101,7 @@ impl<D: Disk> Inner<D> {
         mut parts: impl Stream<Item = ImagePart> + Unpin,
     ) -> Result<ChunkState<D>, Refusal> {
         let (id, epoch) = (spec.chunk, spec.replicas.epoch);
-        let name = PathBuf::from(format!("the image of chunk {}", image.source.chunk));
+        let name = PathBuf::from(format!("the backup of chunk {}", image.source.chunk));
         let mut manifest = manifest::decode(&image.manifest, image.source, &name)?;
         if Ts(manifest.state.horizon) > image.cut {
             return Err(Refusal::Protocol(format!("{} does not reach back to {}", name.display(), image.cut)));
@@ -150,7 +150,7 @@ impl<D: Disk> Inner<D> {
         segment: &SegmentV2,
         parts: &mut (impl Stream<Item = ImagePart> + Unpin),
     ) -> Result<(), Refusal> {
-        let given_up = || Refusal::Unavailable(format!("the restore of chunk {} was given up", spec.chunk));
+        let given_up = || Refusal::Unavailable(format!("the restore of chunk {} was canceled", spec.chunk));
         let Some(ImagePart::Tail(tail)) = parts.next().await else { return Err(given_up()) };
         let label =
             Label { cluster: self.options.cluster, table: spec.table, chunk: spec.chunk, segment: segment.id() };
@@ -172,8 +172,8 @@ impl<D: Disk> Inner<D> {
         self.checked(file.sync().await)
     }
 
-    /// Rewrites the segments that have rows which a reader at the cut does not see. The work is done under the image's
-    /// own columns, by which its deletions name rows.
+    /// Rewrites the segments that have rows which a reader at the cut does not see. The work is done under the chunk
+    /// backup's own columns, by which its tombstones name rows.
     async fn trim(&self, spec: &ChunkSpec, manifest: &mut ManifestV3, cut: Ts) -> Result<(), EngineError> {
         let state = ChunkState::restore(spec.chunk, &self.options, manifest).map_err(EngineError::Rows)?;
         let chunk = Chunk::new(spec.chunk, &self.options, state, &Rc::default());
@@ -216,7 +216,7 @@ impl<D: Disk> Inner<D> {
     }
 }
 
-/// The manifest of the new chunk. Its log begins here, and nothing in it names a transaction of the image's cluster.
+/// The manifest of the new chunk. Its log begins here, and nothing in it names a transaction of the backup's cluster.
 fn adopted(mut manifest: ManifestV3, spec: &ChunkSpec, cut: Ts) -> ManifestV3 {
     if !is_planted(Bug::TransactionsRestored) {
         manifest.segments.iter_mut().for_each(SegmentV2::forget_transaction);

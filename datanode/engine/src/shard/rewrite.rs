@@ -55,7 +55,7 @@ pub struct Rewrite<D: Disk> {
 /// Change that a rewrite makes to the rows.
 pub enum RowEdit {
     Keep,
-    /// The rows of these deletions are left out.
+    /// The rows of these tombstones are left out.
     Purge(Rc<[Rc<Deletion>]>),
     /// The same, and the new files get numbers of objects.
     Tier(Rc<[Rc<Deletion>]>, Arc<dyn Objects>),
@@ -68,7 +68,7 @@ pub enum RowEdit {
 /// Change that a rewrite makes to the chunk's compression settings.
 pub enum CompressionChange {
     Keep,
-    /// The settings that the wish at this LSN asks for.
+    /// The settings of the compression request at this LSN.
     Wished(Lsn, Option<CompressionV2>),
 }
 
@@ -429,7 +429,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_segments_stand_where_the_last_old_one_stood() {
+    fn new_segments_take_the_last_inputs_position() {
         let check = |list: &[u64], old: &[u64], new: &[u64], expected: Option<&[u64]>| {
             let mut list = list.to_vec();
             let old: Vec<SegmentId> = old.iter().map(|id| SegmentId(*id)).collect();

@@ -173,7 +173,7 @@ impl<D: Disk> SortedStream<D> {
     /// scan.
     pub async fn next(&mut self) -> Option<Result<RecordBatch, Refusal>> {
         let next = self.advance().await;
-        // An abort takes back the reader's deletions at once, also in the middle of a scan.
+        // An abort takes back the reader's tombstones at once, also in the middle of a scan.
         let mut readers = self.reading.parts.iter().filter(|part| part.view.own.is_some());
         readers.find_map(|part| part.chunk.state.borrow().replica.check_reader(part.view.own).err()).map(Err).or(next)
     }

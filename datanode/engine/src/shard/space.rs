@@ -1,7 +1,7 @@
 //! A full disk makes the shard read-only. The shard accepts writes again by itself when there is space.
 //!
 //! Reads continue. So do decisions and removals, which are small and free space later, as long as the active log file
-//! has room. Rows are refused at once (53100) instead of failing on the disk one after another.
+//! has room. Rows are rejected at once (53100) instead of failing on the disk one after another.
 
 use std::rc::Rc;
 
@@ -38,13 +38,13 @@ impl<D: Disk> Inner<D> {
     pub async fn look_for_space(self: &Rc<Self>) {
         match self.try_space().await {
             Ok(()) => {
-                info!(shard = %self.options.shard, "there is space again");
+                info!(shard = %self.options.shard, "the disk has space again; the shard accepts writes");
                 self.is_disk_full.set(false);
                 self.memory.freed.raise();
                 self.rewrites.due.raise();
             }
             Err(error) if error.is_disk_full() => {}
-            Err(error) => self.note_background(error, "could not look for space"),
+            Err(error) => self.note_background(error, "could not check for free disk space"),
         }
     }
 
@@ -67,7 +67,7 @@ impl<D: Disk> Inner<D> {
     }
 }
 
-/// The refusal of writes while the disk is full.
+/// The rejection of writes while the disk is full.
 pub(super) fn read_only() -> Refusal {
     Refusal::DiskFull("the shard is read-only until there is space on its disk; drop chunks or add space".to_owned())
 }

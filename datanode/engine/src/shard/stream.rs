@@ -37,8 +37,8 @@ use crate::visibility::View;
 const SMALL_ROWS: usize = 256;
 /// Reads without a result after which an empty batch is returned: some 10 ms.
 const STEPS_MAX: usize = 16;
-/// Rows of a row group, beyond two for each sought value, that are tested for deletions one by one. With more, all rows
-/// of the row group are matched with the deletions, and later readers use the result.
+/// Rows of a row group, beyond two for each sought value, that are tested for tombstones one by one. With more, all
+/// rows of the row group are matched with the tombstones, and later readers use the result.
 const TESTED_ROWS_MAX: usize = 64;
 
 /// Row groups after one with matches whose pages are all read before any condition is tested.
@@ -195,7 +195,7 @@ impl<D: Disk> ScanStream<D> {
     /// scan.
     pub async fn next(&mut self) -> Option<Result<RecordBatch, Refusal>> {
         let next = self.advance().await;
-        // An abort takes back the reader's deletions at once, also in the middle of a scan.
+        // An abort takes back the reader's tombstones at once, also in the middle of a scan.
         self.chunk.state.borrow().replica.check_reader(self.view.own).err().map(Err).or(next)
     }
 
@@ -416,7 +416,7 @@ impl<D: Disk> ScanStream<D> {
         Ok(())
     }
 
-    /// Reads the sought rows of a row group that new deletions may have hit, if they are few. False: nothing was read.
+    /// Reads the sought rows of a row group that new tombstones may have hit, if they are few. False: nothing was read.
     async fn look_up(&mut self, piece: &Piece<D>) -> Result<bool, Refusal> {
         let Some(sought) = &self.sought else { return Ok(false) };
         let Some(span) = piece.segment.unmatched(&piece.reader, piece.row_group, &self.deletions) else {

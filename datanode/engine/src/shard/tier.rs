@@ -1,7 +1,7 @@
 //! Rounds, which move a chunk's rows to the tier (R39). The primary rewrites its files without their purged rows,
 //! uploads the result and reads it back. Then one record makes these objects the contents of every replica.
 //!
-//! A round keeps the objects that no purged deletion hits. It ends without a record if the log has grown meanwhile.
+//! A round keeps the objects that no purged tombstone hits. It ends without a record if the log has grown meanwhile.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ use crate::replica::planted::{Bug, is_planted};
 /// Longest wait for running transactions. A statement that has just returned may not have told all its chunks yet.
 const QUIET_WAIT: Duration = Duration::from_secs(2);
 const QUIET_LOOK: Duration = Duration::from_millis(20);
-/// Size of a tier record, which is mostly its deletions: a million rows, and a quarter of the longest message.
+/// Size of a tier record, which is mostly its tombstones: a million rows, and a quarter of the longest message.
 const RECORD_BYTES_MAX: usize = 16 << 20;
 
 type Purged = Rc<[Rc<Deletion>]>;
@@ -57,7 +57,7 @@ struct Round {
     /// End of the log when the round began.
     begun: Lsn,
     record: TierV1,
-    /// The new objects, which are still files in the chunk's folder.
+    /// The new objects, which are still files in the chunk's directory.
     fresh: Vec<Object>,
 }
 
@@ -172,7 +172,7 @@ impl<D: Disk> Inner<D> {
             executor::sleep(QUIET_LOOK).await;
         }
         let explain = |error| chunk.explain(self.fail_if_unsynced(error).into());
-        // The tier is asked outside of the shard's turn, so that an outage holds back no compaction.
+        // The tier is asked without the shard's rewrite lock, so that an outage blocks no compaction.
         self.find_hits_in_objects(chunk).await.map_err(explain)?;
         let _turn = self.take_turn(chunk).await?;
         let begun = chunk.state.borrow().replica.quiet_end(epoch)?;
@@ -189,7 +189,7 @@ impl<D: Disk> Inner<D> {
         Ok(Round { begun, record, fresh: round_objects })
     }
 
-    /// Matches the deletions with the objects, if any of them are to be purged.
+    /// Matches the tombstones with the objects, if any of them are to be purged.
     async fn find_hits_in_objects(&self, chunk: &Chunk<D>) -> Result<(), EngineError> {
         let (segments, deletions) = {
             let state = chunk.state.borrow();
@@ -205,7 +205,7 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    /// The deletions that the round purges, and a record with the others.
+    /// The tombstones that the round purges, and a record with the others.
     fn split_deletions(&self, state: &ChunkState<D>) -> Result<(Purged, TierV1), Refusal> {
         let (folded, expired) = (state.replica.state(), state.expired_deletions(executor::now(), self.options.history));
         let mut left = folded.deletions.all();
@@ -276,7 +276,7 @@ impl<D: Disk> Inner<D> {
         info!(task = "tiering", chunk = %chunk.id, bytes, elapsed = ?(executor::now() - started), "tiered");
         // The record stands whether or not the files can be deleted now.
         if let Err(error) = self.flush_chunk(chunk).await {
-            self.note_background(error, "the files of a tiered chunk stay until its next flush");
+            self.note_background(error, "could not delete tiered files; left for the next flush");
         }
         Ok(TierOutcome::Tiered { bytes })
     }

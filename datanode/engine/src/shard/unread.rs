@@ -126,7 +126,7 @@ mod tests {
     use crate::pace::executor::simulate;
 
     #[test]
-    fn of_unread_scans_that_hold_too_much_the_largest_is_given_up() {
+    fn the_largest_unread_scan_is_canceled_over_the_limit() {
         simulate(1, async {
             let budget = ScanBudget::new(100, Duration::from_secs(5));
             let unread = |bytes| ScanMemory::new(&budget).begin_unread(bytes);

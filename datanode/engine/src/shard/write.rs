@@ -1,4 +1,4 @@
-//! A write: check for a duplicate or a refusal, wait for memory, decode the rows, encode them for the log, append.
+//! A write: check for a duplicate or a rejection, wait for memory, decode the rows, encode them for the log, append.
 
 use std::rc::Rc;
 
@@ -81,8 +81,8 @@ impl<D: Disk> AppendedWrite<D> {
 
     pub async fn acknowledged(self) -> Result<Written, Refusal> {
         let WriteAnswer { commit, row_count } = self.started.finish().await?;
-        // R4: read only now, when the stage is visible. An earlier reader has raised the value, a later one finds the
-        // stage.
+        // R4: read only now, when the intent is visible. An earlier reader has raised the value, a later one finds the
+        // intent.
         let max_read = self.chunk.state.borrow().replica.max_read();
         Ok(Written { commit, max_read, row_count })
     }

@@ -35,7 +35,7 @@ pub struct Cut {
     pub reason: String,
 }
 
-/// What recovery found in the log.
+/// The result of the WAL's recovery.
 #[derive(Clone, Debug, Default)]
 pub struct WalReport {
     pub file_count: usize,
@@ -125,7 +125,7 @@ async fn list<D: Disk>(disk: &D, options: &WalOptions) -> Result<Vec<Listed>, En
             files.push(examine(disk, options.owner, sequence, path).await?);
         }
     }
-    // Only after every header was found to be ours: nothing in a foreign folder may be touched.
+    // Only after every header was found to be ours: nothing in a foreign directory may be touched.
     for name in disk.list(&options.directory).await? {
         if name.ends_with(layout::TEMPORARY_SUFFIX) {
             disk.remove(&options.directory.join(name)).await?;

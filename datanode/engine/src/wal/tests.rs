@@ -146,7 +146,7 @@ fn no_flipped_bit_loses_a_record_before_the_last_batch() {
 }
 
 #[test]
-fn after_a_mark_a_rotten_last_batch_is_damage() {
+fn a_corrupt_batch_before_a_marker_is_damage() {
     run(async {
         let disk = SimulatedDisk::new(7);
         filled(&disk, 3, 10).await.mark().await.unwrap();
@@ -213,7 +213,7 @@ fn a_batch_longer_than_a_file_is_kept() {
 }
 
 #[test]
-fn without_space_for_a_new_file_nothing_is_written_and_later_it_goes_on() {
+fn writes_fail_on_a_full_disk_and_resume_later() {
     run(async {
         let disk = SimulatedDisk::new(12);
         let wal = filled(&disk, 1, 10).await;
@@ -234,7 +234,7 @@ fn without_space_for_a_new_file_nothing_is_written_and_later_it_goes_on() {
 }
 
 #[test]
-fn the_log_of_someone_else_is_refused_and_not_touched() {
+fn a_foreign_wal_is_rejected_untouched() {
     run(async {
         let disk = SimulatedDisk::new(13);
         filled(&disk, 3, 10).await;
@@ -248,7 +248,7 @@ fn the_log_of_someone_else_is_refused_and_not_touched() {
 }
 
 #[test]
-fn a_file_that_fills_up_while_others_are_let_go_stays() {
+fn a_file_filled_during_a_release_is_kept() {
     for seed in 0..50 {
         simulate(seed, async {
             let disk = SimulatedDisk::new(seed);

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_runs_tasks_in_the_same_order_and_others_in_another() {
+    fn the_seed_determines_task_order() {
         assert_eq!(turns(1), turns(1));
         assert_eq!(turns(1).len(), 15);
         assert!((2..20).any(|seed| turns(seed) != turns(1)));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_task_ends_where_it_stands() {
+    fn dropping_a_task_cancels_it() {
         simulate(1, async {
             let reached = Rc::new(Cell::new(0));
             let counted = Rc::clone(&reached);

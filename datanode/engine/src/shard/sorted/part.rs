@@ -160,7 +160,7 @@ impl<D: Disk> Part<D> {
         Ok(wanted.keys.beginnings(&[end]).map_err(flaw)?.bytes(0).into())
     }
 
-    /// The row groups of a segment that may have wanted rows, with the hits of deletions.
+    /// The row groups of a segment that may have wanted rows, with the hits of tombstones.
     pub async fn pieces(
         &self,
         reader: &Rc<SegmentReader<D::File>>,

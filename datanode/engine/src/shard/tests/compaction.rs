@@ -1,4 +1,4 @@
-//! Compaction: what it merges, what it leaves alone, and what happens beside it.
+//! Compaction: its choice of segments, and concurrent reads and writes.
 
 use super::super::compact::overlap;
 use super::*;
@@ -174,7 +174,7 @@ fn rows_of_equal_time_stay_in_order_of_arrival() {
 }
 
 #[test]
-fn many_segments_are_put_together_in_rounds_when_memory_is_small() {
+fn low_memory_merges_in_several_passes() {
     run(async {
         let disk = SimulatedDisk::new(7);
         let small = ShardOptions { rewrite_bytes_max: 1, ..by_hand(&simulated()) };

@@ -145,7 +145,7 @@ fn rows_under_an_old_schema_are_compressed_under_the_new_one() {
 }
 
 #[test]
-fn what_cannot_be_compressed_is_refused() {
+fn invalid_compression_requests_are_rejected() {
     run(async {
         let (_, shard) = filled(7).await;
         let stale = shard.compress(CHUNK, Epoch(9), by_host()).await;
@@ -173,7 +173,7 @@ fn a_damaged_segment_is_reported_and_not_compressed_away() {
 }
 
 #[test]
-fn a_chunk_that_is_removed_before_its_turn_is_not_damaged() {
+fn removal_before_a_queued_rewrite_is_no_damage() {
     crate::pace::executor::simulate(1, async {
         let (_, shard) = open_simulated(1).await;
         shard.write(write(1, 0..10)).await.unwrap();

@@ -99,7 +99,7 @@ fn programs() -> Seeds {
 }
 
 #[test]
-fn what_fuzzing_begins_with_is_sound() {
+fn fuzz_seeds_are_valid() {
     let disk = crate::pace::executor::simulate(1, lived());
     let seeds: Seeds = seeds(&disk).into_iter().chain(programs()).collect();
     for (target, name, bytes) in &seeds {

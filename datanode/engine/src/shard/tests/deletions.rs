@@ -18,7 +18,7 @@ fn undo(sequence: u64, from: u32, pieces: u32) -> Undo {
 }
 
 #[test]
-fn deleted_rows_leave_their_files_when_their_history_has_passed() {
+fn deleted_rows_are_purged_after_their_history() {
     run(async {
         let (_, shard) = open_simulated(5).await;
         shard.write(write(1, 0..100)).await.unwrap();
@@ -37,7 +37,7 @@ fn deleted_rows_leave_their_files_when_their_history_has_passed() {
 }
 
 #[test]
-fn a_transaction_goes_back_to_before_a_command() {
+fn a_transaction_rolls_back_to_a_savepoint() {
     run(async {
         let (disk, shard) = open_simulated(6).await;
         shard.write(write(1, 0..10)).await.unwrap();
@@ -119,7 +119,7 @@ fn bitmaps_and_invalidations_survive_a_restart() {
 }
 
 #[test]
-fn a_rewrite_keeps_rows_whose_deletion_was_rolled_back() {
+fn a_rewrite_ignores_rolled_back_tombstones() {
     run(async {
         let (_, shard) = open_simulated(8).await;
         shard.write(stage(1, 0, CHUNK, 0..10)).await.unwrap();
@@ -136,7 +136,7 @@ fn a_rewrite_keeps_rows_whose_deletion_was_rolled_back() {
 }
 
 #[test]
-fn a_deletion_during_a_rewrite_is_kept() {
+fn a_tombstone_added_during_a_rewrite_is_kept() {
     for seed in 0..20 {
         crate::pace::executor::simulate(seed, async {
             let (disk, shard) = open_simulated(seed).await;
@@ -176,7 +176,7 @@ async fn count_and_max(shard: &Shard<SimulatedDisk>, snapshot: u64) -> (u64, Opt
 }
 
 #[test]
-fn a_footer_does_not_answer_for_later_staged_or_deleted_rows() {
+fn footers_do_not_answer_for_later_undecided_or_deleted_rows() {
     run(async {
         let (_, shard) = open_simulated(9).await;
         shard.write(Write { snapshot: Ts(39), ..write(1, 0..10) }).await.unwrap();

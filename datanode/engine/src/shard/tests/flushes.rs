@@ -1,4 +1,4 @@
-//! Flushes: what they keep, what they free, and what happens beside them.
+//! Flushes: the rows that they keep, the space that they free, and concurrent requests.
 
 use futures::future::join_all;
 
@@ -10,7 +10,7 @@ use crate::testing::spawn;
 use crate::testing::{run, tick};
 
 #[test]
-fn flushed_rows_are_seen_and_the_log_is_let_go() {
+fn a_flush_keeps_rows_and_releases_the_wal() {
     run(async {
         let (disk, shard) = open_simulated(1).await;
         for n in 0..150 {
@@ -70,7 +70,7 @@ fn memory_over_half_of_the_limit_is_flushed_and_writers_wait_at_the_limit() {
 }
 
 #[test]
-fn a_large_stage_spills_into_runs_and_is_decided_later() {
+fn large_intents_spill_and_are_resolved_later() {
     run(async {
         for commit in [true, false] {
             for restart in [false, true] {
@@ -81,7 +81,7 @@ fn a_large_stage_spills_into_runs_and_is_decided_later() {
                     let first = i64::from(piece) * 500;
                     let staged = stage(1, piece, CHUNK, first..first + 500);
                     shard.write(Write { command: CommandId(piece / 20), ..staged }).await.unwrap();
-                    // This disk never makes a write wait, so all pieces could otherwise arrive before the first flush.
+                    // This disk never makes a write wait, so all batches could otherwise arrive before the first flush.
                     while shard.0.inner.memory.staged_bytes.get() > 100 << 10 || is_flushing(&shard) {
                         tick().await;
                     }
@@ -113,7 +113,7 @@ fn a_large_stage_spills_into_runs_and_is_decided_later() {
 }
 
 #[test]
-fn a_decision_during_a_flush_counts_for_what_is_being_flushed() {
+fn a_commit_during_a_flush_applies_to_frozen_rows() {
     run(async {
         for commit in [true, false] {
             let mut met = false;
@@ -172,7 +172,7 @@ fn old_rows_are_flushed_by_age() {
 }
 
 #[test]
-fn what_was_decided_after_its_flush_is_settled_without_rows_to_flush() {
+fn flushed_intents_are_resolved_without_new_rows() {
     run(async {
         let disk = SimulatedDisk::new(7);
         let (shard, _) =

@@ -1,4 +1,4 @@
-//! A search for keys reports what it cannot vouch for, and gives up at its limits (R46).
+//! A search for keys reports changes that it cannot see, and gives up at its limits (R46).
 
 use meridian_proto::rows::decode_rows;
 

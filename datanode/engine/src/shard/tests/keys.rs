@@ -71,7 +71,7 @@ fn old_segments_get_a_key_in_the_background_and_only_once() {
 }
 
 #[test]
-fn changes_of_other_rows_and_old_versions_of_the_same_row_cost_a_look_up_nothing() {
+fn look_ups_skip_old_versions_and_other_rows() {
     simulate(1, async {
         let shard = open_plain(&SimulatedDisk::new(1)).await;
         set_key(&shard);

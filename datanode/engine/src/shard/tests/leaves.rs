@@ -1,5 +1,5 @@
-//! Leaves that read less than all rows, against the plain scan of all rows, on random chunks: several segments, fresh
-//! rows, stages, equal times, NULLs in the key, snapshots in between.
+//! Scan strategies that read less than all rows, against the plain scan of all rows, on random chunks: several
+//! segments, fresh rows, write intents, equal times, NULLs in the key, snapshots in between.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -57,8 +57,8 @@ fn load_of(row: &Row) -> Option<f64> {
     })
 }
 
-/// Price made of the value and the id; now and then one so great that the sum of a piece has too many digits for a
-/// bigint.
+/// Price made of the value and the id; now and then one so great that the sum of a series block has too many digits for
+/// a bigint.
 fn price_of(row: &Row) -> Option<i128> {
     let price = i128::from(row.3?) * 1000 + i128::from(row.4 % 1000);
     Some(if row.4 % 700 == 0 { price + 10i128.pow(25) } else { price })
@@ -104,7 +104,7 @@ struct Scale {
 }
 
 const SMALL: Scale = Scale { rows_max: 40, hosts: 4, racks: 2, times: 40 };
-/// Enough rows of a series for pieces: three hours with a row every seven seconds or so.
+/// Enough rows of a series for series blocks: three hours with a row every seven seconds or so.
 const LARGE: Scale = Scale { rows_max: 3000, hosts: 2, racks: 1, times: 3 * 3_600_000_000 };
 
 /// One step of a chunk's life.
@@ -176,8 +176,8 @@ fn random_bound(random: &mut ChaCha8Rng, scale: Scale) -> Bound {
     }
 }
 
-/// Buckets of a few rows each. Where there are pieces, buckets are as wide as pieces, narrower or wider, and may begin
-/// beside their borders.
+/// Buckets of a few rows each. They are as wide as any series blocks, narrower or wider, and may begin beside their
+/// borders.
 fn random_grid(random: &mut ChaCha8Rng, scale: Scale) -> Grid {
     if scale.times == SMALL.times {
         return Grid { width: random.random_range(1..20), origin: random.random_range(-9..9) };
@@ -627,12 +627,12 @@ fn check_lives(seeds: std::ops::Range<u64>, scale: Scale) {
 }
 
 #[test]
-fn leaves_answer_as_the_plain_scan_does() {
+fn scan_strategies_match_the_plain_scan() {
     check_lives(0..300, SMALL);
 }
 
 #[test]
-fn leaves_answer_as_the_plain_scan_does_where_there_are_pieces() {
+fn scan_strategies_match_the_plain_scan_with_series_blocks() {
     check_lives(1000..1040, LARGE);
 }
 
@@ -710,7 +710,7 @@ fn the_newest_rows_of_all_series_are_right_with_cold_and_warm_caches() {
 }
 
 #[test]
-fn distinct_series_are_read_once_and_then_known() {
+fn distinct_series_are_cached() {
     run(async {
         let shard = two_segments().await;
         let series = || Series { key: vec![HOST, RACK], time: TIME, ends: Ends::ANY };
@@ -780,7 +780,7 @@ async fn six_hours() -> Shard<SimulatedDisk> {
 }
 
 #[test]
-fn rows_are_decoded_only_where_pieces_do_not_tell() {
+fn series_block_statistics_avoid_decoding() {
     const HOUR: i64 = 3_600_000_000;
     run(async {
         let shard = six_hours().await;

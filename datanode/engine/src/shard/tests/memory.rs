@@ -1,4 +1,4 @@
-//! Budgets: writes, scans and open files stay within them, and callers that wait too long are refused.
+//! Budgets: writes, scans and open files stay within them, and callers that wait too long are rejected.
 
 use super::*;
 use crate::pace::executor::{self, Queue, simulate};
@@ -98,7 +98,7 @@ fn a_write_that_needs_more_than_is_free_has_the_rest_flushed() {
 }
 
 #[test]
-fn pieces_of_one_transaction_wait_as_one_writer() {
+fn batches_of_one_transaction_wait_as_one_writer() {
     simulate(4, async {
         let disk = SimulatedDisk::new(4);
         let small = ShardOptions { memtable_bytes_max: 64 << 10, ..apart(&simulated()) };

@@ -1,4 +1,4 @@
-//! A whole shard: on a real folder where durability counts, on the simulated disk where faults do.
+//! A whole shard: on a real directory where durability counts, on the simulated disk where faults do.
 
 mod compaction;
 mod compression;

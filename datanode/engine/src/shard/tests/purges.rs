@@ -19,7 +19,7 @@ pub(super) fn reload(sequence: u64, snapshot: u64, values: impl IntoIterator<Ite
     Write { deleted, snapshot: Ts(snapshot), ..write(sequence, values) }
 }
 
-/// Leaves the values 0 to 9 right after a purge. A listed deletion of 5 to 9 has a snapshot below the horizon.
+/// Leaves the values 0 to 9 right after a purge. A listed tombstone of 5 to 9 has a snapshot below the GC horizon.
 async fn purged_past_a_listed_deletion(seed: u64) -> (SimulatedDisk, Shard<SimulatedDisk>) {
     let (disk, shard) = open_simulated(seed).await;
     shard.write(write(1, 0..10)).await.unwrap();
@@ -32,7 +32,7 @@ async fn purged_past_a_listed_deletion(seed: u64) -> (SimulatedDisk, Shard<Simul
 }
 
 #[test]
-fn a_deletion_behind_the_mark_spares_the_rows_that_replaced_its_own() {
+fn a_tombstone_after_the_purge_marker_spares_reinserted_rows() {
     simulate(1, async {
         let (_, shard) = purged_past_a_listed_deletion(1).await;
         assert_eq!(values_at(&shard, 99).await, up_to(10));
@@ -85,7 +85,7 @@ fn a_power_cut_at_any_step_of_a_purge_loses_nothing() {
 }
 
 #[test]
-fn history_counts_from_the_commit_of_a_deletion() {
+fn history_counts_from_a_tombstones_commit() {
     simulate(1, async {
         let (_, shard) = open_simulated(1).await;
         shard.write(write(1, 0..10)).await.unwrap();
@@ -140,7 +140,7 @@ fn a_segment_whose_sort_column_was_dropped_is_purged() {
 }
 
 #[test]
-fn a_deletion_under_a_new_schema_holds_during_a_rewrite_that_began_before() {
+fn a_tombstone_under_a_new_schema_survives_a_running_rewrite() {
     for seed in 0..30 {
         simulate(seed, async {
             let (disk, shard) = open_simulated(seed).await;
@@ -175,7 +175,7 @@ fn a_deletion_under_a_new_schema_holds_during_a_rewrite_that_began_before() {
 }
 
 #[test]
-fn deletions_are_refused_while_the_listed_ones_fill_their_memory() {
+fn deletes_are_rejected_when_tombstone_memory_is_full() {
     simulate(1, async {
         let limited = ShardOptions { deletion_bytes_max: 10_000, ..options(&simulated()) };
         let (shard, _) = open(&SimulatedDisk::new(1), limited).await.unwrap();

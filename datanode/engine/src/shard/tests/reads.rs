@@ -1,4 +1,4 @@
-//! What readers and repeated requests see while nothing fails.
+//! Visibility and repeated requests, without faults.
 
 use futures::future::join_all;
 
@@ -57,7 +57,7 @@ fn a_repeated_write_is_answered_and_not_applied_again() {
 }
 
 #[test]
-fn a_stage_is_seen_after_the_decision_and_by_its_own_later_commands() {
+fn intents_are_visible_after_commit_and_to_later_commands() {
     run(async {
         let (_, shard) = open_simulated(1).await;
         shard.write(stage(1, 0, CHUNK, 0..5)).await.unwrap();
@@ -73,7 +73,7 @@ fn a_stage_is_seen_after_the_decision_and_by_its_own_later_commands() {
 }
 
 #[test]
-fn an_aborted_stage_is_never_seen() {
+fn aborted_intents_are_invisible() {
     run(async {
         let (_, shard) = open_simulated(1).await;
         shard.write(stage(1, 0, CHUNK, 0..5)).await.unwrap();
@@ -100,7 +100,7 @@ fn an_aborted_transaction_reads_nothing_instead_of_missing_its_writes() {
 }
 
 #[test]
-fn a_reader_asks_for_foreign_stages_and_brings_what_it_learned() {
+fn readers_use_the_outcomes_of_foreign_intents() {
     run(async {
         let (_, shard) = open_simulated(1).await;
         shard.write(stage(1, 0, OTHER, 0..5)).await.unwrap();

@@ -83,7 +83,7 @@ fn power_cuts_at_any_moment_lose_nothing_acknowledged() {
 }
 
 #[test]
-fn stages_and_decisions_survive_in_log_and_manifest() {
+fn intents_and_commit_records_survive_in_log_and_manifest() {
     run(async {
         for flush in [false, true] {
             let (disk, shard) = open_simulated(3).await;
@@ -178,7 +178,7 @@ fn a_missing_segment_manifest_or_log_is_damage() {
 }
 
 #[test]
-fn the_folder_of_another_cluster_node_or_shard_is_refused_by_name() {
+fn foreign_shard_directories_are_rejected() {
     run(async {
         let (disk, shard) = open_simulated(8).await;
         shard.write(write(1, 0..10)).await.unwrap();
@@ -206,7 +206,7 @@ fn a_closed_shard_has_a_marked_log() {
         let (disk, shard) = open_simulated(9).await;
         shard.write(write(1, 0..10)).await.unwrap();
         shard.close().await;
-        // The rows are in the third batch, after the two chunks. The mark behind them proves that this is rot.
+        // The rows are in the third batch, after the two chunks. The marker behind them proves that this is rot.
         disk.flip_bit(&file(&disk, "wal/0000000000000001.wal"), 3 * BLOCK_BYTES as u64 + 200, 1);
         assert!(matches!(reopen(&disk, &simulated()).await, Err(EngineError::Corruption { .. })));
     });

@@ -85,7 +85,7 @@ async fn read_all(mut copy: ChunkCopy<SimulatedDisk>) -> (Lsn, Vec<CopyPart>) {
     (copy.upto(), parts)
 }
 
-/// A primary and its backup, with the values 0 to 9.
+/// A primary and its in-sync replica, with the values 0 to 9.
 async fn pair(seed: u64) -> (Node, Node) {
     let (a, b) = (Node::start(A, SimulatedDisk::new(seed)).await, Node::start(B, SimulatedDisk::new(seed)).await);
     b.shard.create_chunk(led(1, &[A, B], &[])).await.unwrap();
@@ -95,7 +95,7 @@ async fn pair(seed: u64) -> (Node, Node) {
 }
 
 #[test]
-fn a_record_that_the_backup_lacks_is_neither_answered_nor_read_nor_flushed() {
+fn unreplicated_records_are_not_acknowledged_read_or_flushed() {
     simulate(1, async {
         let (a, b) = pair(1).await;
         let mut written = pin!(a.shard.append(write(2, 10..20)).await.unwrap().acknowledged());
@@ -139,7 +139,7 @@ fn a_tail_that_was_cut_stays_cut_after_flushes_and_crashes() {
 }
 
 #[test]
-fn a_backup_follows_compression_and_purges_before_a_column_is_dropped() {
+fn replicas_follow_compression_and_purge_before_a_column_drop() {
     simulate(1, async {
         let (a, b) = pair(1).await;
         connected(&a, &b, a.shard.compress(CHUNK, EPOCH, CompressionOrder::default())).await;
@@ -154,7 +154,7 @@ fn a_backup_follows_compression_and_purges_before_a_column_is_dropped() {
     });
 }
 
-/// A primary in epoch 3 with the values 0 to 24, and a follower that has missed most of them.
+/// A primary in epoch 3 with the values 0 to 24, and a lagging replica that has missed most of them.
 async fn left_behind(seed: u64) -> (Node, Node) {
     let (a, b) = pair(seed).await;
     b.shard.flush().await.unwrap();
@@ -169,7 +169,7 @@ async fn left_behind(seed: u64) -> (Node, Node) {
 }
 
 #[test]
-fn a_follower_joins_by_a_copy_and_the_log_after_it() {
+fn a_lagging_replica_joins_by_copy_and_log() {
     simulate(1, async {
         let (a, b) = left_behind(1).await;
         let copy = a.shard.copy_chunk(CHUNK, Epoch(3)).await.unwrap();
@@ -263,7 +263,7 @@ fn a_rotten_replica_is_replaced_although_its_peer_has_other_segments() {
 }
 
 #[test]
-fn a_primary_that_lacks_acknowledged_records_never_takes_office() {
+fn an_outdated_replica_is_never_promoted() {
     simulate(1, async {
         let ((old, _), (a, b)) = (pair(1).await, pair(1).await);
         connected(&a, &b, a.shard.write(write(2, 10..20))).await;

@@ -1,5 +1,5 @@
-//! Scans in an order, against a plain sort of the plain scan's rows: on the random chunks of the other leaves, and on
-//! chunks that are made to show one thing each.
+//! Scans in an order, against a plain sort of the plain scan's rows: on the random chunks of the other scan strategies,
+//! and on chunks that are made to show one thing each.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -159,7 +159,7 @@ fn chunks_segments_and_memory_are_merged() {
 }
 
 #[test]
-fn who_wants_few_rows_reads_few() {
+fn small_limits_read_few_rows() {
     run(async {
         let shard = two_chunks().await;
         let first_of = async |order: &[SortColumn], bounds: &[Bound]| {
@@ -238,7 +238,7 @@ fn a_scan_of_many_rows_holds_few_of_them() {
 }
 
 #[test]
-fn the_next_row_group_is_read_ahead_of_those_who_want_many_rows() {
+fn long_sorted_scans_read_ahead() {
     run(async {
         let uncached = ShardOptions { page_cache_bytes_max: 0, ..options(&simulated()) };
         let (shard, _) = Shard::open_on(SimulatedDisk::new(1), uncached).await.unwrap();
