@@ -43,7 +43,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Chunks lack copies; see meridian_information.moves."
+          summary: "Chunks lack replicas; see meridian_information.moves."
       - alert: MeridianCopiesDamaged
         expr: max by (job) (meridian_copies_damaged) > 0
         for: 1m

@@ -80,7 +80,7 @@ tests:
         alertname: MeridianChunksLackCopies
         exp_alerts:
           - exp_labels: { job: meridian, severity: warning }
-            exp_annotations: { summary: "Chunks lack copies; see meridian_information.moves." }
+            exp_annotations: { summary: "Chunks lack replicas; see meridian_information.moves." }
   - interval: 1m
     input_series:
       - series: 'meridian_copies_damaged{job="meridian",instance="n:5436"}'

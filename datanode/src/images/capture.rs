@@ -142,7 +142,9 @@ impl Inner {
                 }
                 Ok(Heard::HolderGone) => {
                     self.presume_aborted(shard, reference, transaction).await?;
-                    return Err(Refusal::Unavailable(format!("the commit record of transaction {transaction} is lost")));
+                    return Err(Refusal::Unavailable(format!(
+                        "the commit record of transaction {transaction} is lost"
+                    )));
                 }
                 Err(refusal) => return Err(refusal.not_applied()),
             }

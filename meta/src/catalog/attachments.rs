@@ -128,8 +128,7 @@ impl Catalog {
             return Ok(());
         }
         let message = format!("insufficient number of data nodes for distributed hypertable \"{}\"", table.name);
-        let hint =
-            if usable > 0 { "force => true allows fewer replicas." } else { "Attach another data node first." };
+        let hint = if usable > 0 { "force => true allows fewer replicas." } else { "Attach another data node first." };
         Err(with_hint(INSUFFICIENT_NUM_DATA_NODES, message, hint))
     }
 

@@ -93,9 +93,7 @@ const SHARD_GAUGES: &[ShardMetric] = &[
 const SHARD_COUNTERS: &[ShardMetric] = &[
     ("meridian_shard_page_cache_hits_total", "Pages that were found in the page cache.", |s| s.page_cache_hits),
     ("meridian_shard_page_cache_misses_total", "Pages that were not found in the page cache.", |s| s.page_cache_misses),
-    ("meridian_shard_page_read_ahead_total", "Pages that scans have read ahead.", |s| {
-        s.page_read_ahead
-    }),
+    ("meridian_shard_page_read_ahead_total", "Pages that scans have read ahead.", |s| s.page_read_ahead),
 ];
 
 #[derive(Default)]

@@ -76,7 +76,7 @@ fn the_cluster_port_wants_the_superusers_certificate_and_shows_its_own() {
     assert_eq!(status("--certs certs/meridian").code, Some(0));
     certs.create("create-node --node n1=127.0.0.1 --days 0");
     assert_eq!(status("--certs certs/meridian").code, Some(0));
-    assert!(node.log().contains("a changed file is not used"));
+    assert!(node.log().contains("could not reload a changed file"));
 }
 
 #[tokio::test]

@@ -47,7 +47,7 @@ async fn copy_without_join_asks_stored_peers() {
     let output = stray(folder.clone(), "an3").run_to_failure();
     assert_eq!(output.code, Some(1), "{output:?}");
     let line = output.stderr.lines().last().unwrap();
-    assert!(line.starts_with("meridian: ") && line.contains("this data folder is a copy of its"), "{line}");
+    assert!(line.starts_with("meridian: ") && line.contains("this data directory is a copy"), "{line}");
     assert_eq!(snapshot(&folder), before, "untouched");
 
     // Nor under another name.
@@ -67,7 +67,7 @@ fn copy_of_only_access_node_probes_last_address() {
     let output = stray(folder.clone(), "an1").run_to_failure();
     assert_eq!(output.code, Some(1), "{output:?}");
     let expected = format!(
-        "cannot be used: node 1 runs as start 1 on another copy of this data folder, at {}",
+        "cannot be used: node 1 runs as start 1 on another copy of this directory, at {}",
         cluster.access[0].cluster_address()
     );
     let line = output.stderr.lines().last().unwrap();

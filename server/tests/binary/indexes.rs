@@ -56,7 +56,7 @@ async fn a_key_that_is_added_later_sorts_the_segments() {
     assert_eq!(counted(&sql, select, "rows scanned").await, 20_000);
     sql.run("ALTER TABLE k ADD PRIMARY KEY (id)").await;
     until_counted(&sql, select, "rows scanned", |count| count <= 4000).await;
-    assert!(node.log().contains("gave a segment its indexes"));
+    assert!(node.log().contains("built indexes for segment"));
     for _ in 0..3 {
         assert!(counted(&sql, update, "rows scanned").await < 4010);
     }

@@ -46,7 +46,7 @@ fn assert_ends_as_removed(node: &mut Node) {
     assert_eq!(node.wait_end().code(), Some(1));
     let log = node.log();
     let line = log.lines().last().unwrap_or_default();
-    assert!(line.starts_with("meridian: this access node cannot go on: node "), "{log}");
+    assert!(line.starts_with("meridian: this access node cannot continue: node "), "{log}");
     assert!(line.ends_with("was removed from the cluster"), "{log}");
 }
 

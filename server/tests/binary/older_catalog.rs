@@ -62,7 +62,7 @@ async fn run_on(folder: &Path) {
 fn assert_refusal(log: &str, evidence: &str) {
     let line = log.lines().last().unwrap_or_default();
     assert!(line.starts_with("meridian: ") && line.contains(OLDER) && line.contains(evidence), "{log}");
-    assert!(line.contains("start them on their newest folders"), "{line}");
+    assert!(line.contains("start them on their newest directories"), "{line}");
     assert!(!log.contains("removed a chunk"), "{log}");
 }
 

@@ -87,7 +87,7 @@ async fn unshared_backup_directory_is_detected() {
     assert_eq!(sql.fail("CALL backup_cluster()").await.0, "58030");
     std::fs::remove_dir_all(own.folder.path()).unwrap();
     let (sqlstate, message) = sql.fail("CALL backup_cluster()").await;
-    assert!(sqlstate == "58030" && message.contains("dn2") && message.contains("no such folder"), "{message}");
+    assert!(sqlstate == "58030" && message.contains("dn2") && message.contains("no such directory"), "{message}");
     assert!(sql.rows(BACKUPS).await.is_empty());
 }
 
