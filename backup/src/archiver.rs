@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::Refusal;
 use meridian_proto::archive::{ARCHIVE_FAILURES, ARCHIVE_START, ArchiveFailures};
 use tokio::time::{Instant, sleep, timeout};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use meridian_client::cluster::{CatalogView, sequence_reached};
+use meridian_cluster::{CatalogView, sequence_reached};
 use meridian_proto::archive::StepName;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
 use meridian_proto::database::{Databases, stored_or_initial};

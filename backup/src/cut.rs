@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::CatalogView;
-use meridian_client::cluster::sequence_reached;
+use meridian_cluster::CatalogView;
+use meridian_cluster::sequence_reached;
 use meridian_proto::catalog::Setting;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
 use meridian_proto::database::{Database, bucket_setting};

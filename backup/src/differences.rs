@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join_all;
-use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
-use meridian_client::cluster::data::is_dead;
+use meridian_cluster::channel::MESSAGE_BYTES_MAX;
+use meridian_cluster::data::is_dead;
 use meridian_proto::catalog::Table;
 use meridian_proto::wire::archive_client::ArchiveClient;
 use meridian_proto::wire::{ChunkToArchive, DifferencesRequest, StepObject, StepTable};

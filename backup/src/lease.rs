@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_client::cluster::{Cluster, OwnWorkspace};
+use meridian_cluster::{Cluster, OwnWorkspace};
 use meridian_proto::Refusal;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{Command, Reply};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use meridian_client::cluster::data::is_dead;
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_cluster::data::is_dead;
+use meridian_cluster::{CatalogView, Cluster};
 use meridian_proto::catalog::{CatalogObject, Cell, Chunk, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::continuous::{Continuous, Progress};

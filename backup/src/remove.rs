@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::{OBJECT_IN_USE, UNDEFINED_OBJECT};
 use meridian_proto::transfer::TransferKind;

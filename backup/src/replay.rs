@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use arrow::error::ArrowError;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use meridian_client::cluster::transaction::{StatementStamp, Transaction};
+use meridian_cluster::transaction::{StatementStamp, Transaction};
 use meridian_proto::catalog::Table;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::{Column, TableSchema, nullable_schema};

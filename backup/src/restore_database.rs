@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::catalog::{CatalogObject, Setting, Table};
 use meridian_proto::database::{Database, DatabaseSetting, bucket_setting};
 use meridian_proto::job::{Job, JobHistory};

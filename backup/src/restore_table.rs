@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::catalog::{CatalogObject, Setting, Table, TableKind};
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::database::{Database, bucket_setting};

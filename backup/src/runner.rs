@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use meridian_client::cluster::{CatalogView, Cluster, Transactions};
+use meridian_cluster::{CatalogView, Cluster, Transactions};
 use meridian_proto::catalog::{NodeRole, NodeState};
 use meridian_proto::command::Command;
 use meridian_proto::job::Job;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
-use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
-use meridian_client::cluster::data::is_dead;
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_cluster::channel::MESSAGE_BYTES_MAX;
+use meridian_cluster::data::is_dead;
+use meridian_cluster::{CatalogView, Cluster};
 use meridian_proto::catalog::Chunk;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, IO_ERROR, UNDEFINED_FILE};
 use meridian_proto::transfer::{TransferProgress, TransferStep};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, StandbyPosition};
 use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Cell, Chunk, Table};
 use meridian_proto::command::Command;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::archive::StepName;
 use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Chunk, Table};
 use meridian_proto::job::JobHistory;

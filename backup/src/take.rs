@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::archive::StepName;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, IO_ERROR};

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_meta::catalog::plan::Heard;
 use meridian_meta::catalog::{Catalog, Outcome};
 use meridian_meta::log::{CatalogImage, ImageFile};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use meridian_client::cluster::{CatalogView, CatalogWatch, Channels, MetaClient};
+use meridian_cluster::{CatalogView, CatalogWatch, Channels, MetaClient};
 use meridian_proto::catalog::{Cell, NodeRole};
 use meridian_proto::command::{Command, JoinNode, Reply};
 use meridian_proto::release::Release;

@@ -5,8 +5,7 @@
 #![doc = include_str!("../examples/quick_start.rs")]
 //! ```
 //!
-//! The hidden feature `cluster` has what nodes need to reach one another: channels, the meta group's client, every
-//! node's view of the catalog, the calls of the data path, and the transaction coordinator.
+//! The hidden feature `cluster` re-exports `meridian-cluster`, which nodes use to reach one another.
 
 pub mod v1;
 
@@ -26,7 +25,7 @@ pub mod blocking;
 
 #[cfg(feature = "cluster")]
 #[doc(hidden)]
-pub mod cluster;
+pub use meridian_cluster as cluster;
 
 pub use arrow;
 pub use client::{Client, Statement};

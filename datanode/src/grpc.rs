@@ -8,7 +8,7 @@ use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::stream::{self, Stream};
-use meridian_client::cluster::{LocalDataNode, PlanObject, ScanPart, ScanParts};
+use meridian_cluster::{LocalDataNode, PlanObject, ScanPart, ScanParts};
 use meridian_engine::Answer as Outcome;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::wire::data_node_server::DataNode as DataNodeService;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_client::cluster::Cluster;
+use meridian_cluster::Cluster;
 use meridian_proto::catalog::{Chunk, NodeState};
 use meridian_proto::placement::{HandOver, Occasion, PlacementCommand};
 use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal, wire};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_client::cluster::{CatalogView, CatalogWatch};
+use meridian_cluster::{CatalogView, CatalogWatch};
 use meridian_engine::{Indexes, SeriesColumns, Shard};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind};

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::{CatalogView, CatalogWatch, Cluster};
+use meridian_cluster::{CatalogView, CatalogWatch, Cluster};
 use meridian_engine::Shard;
 use meridian_proto::era::OlderCatalog;
 use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Refusal, StartMark, TableId, wire};

@@ -1,6 +1,6 @@
 //! Maintenance of whole chunks on their shard: compress, decompress, sizes.
 
-use meridian_client::cluster::{Maintained, Maintenance};
+use meridian_cluster::{Maintained, Maintenance};
 use meridian_engine::{CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy, Shard};
 use meridian_proto::catalog::{Hypertable, Table};
 use meridian_proto::sqlstate::FEATURE_NOT_SUPPORTED;

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, try_join_all};
-use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
-use meridian_client::cluster::local::WeakDataNode;
-use meridian_client::cluster::{Cluster, LocalDataNode};
+use meridian_cluster::channel::MESSAGE_BYTES_MAX;
+use meridian_cluster::local::WeakDataNode;
+use meridian_cluster::{Cluster, LocalDataNode};
 use meridian_engine::pace::event_loop::LoopChoice;
 use meridian_engine::{EngineError, Objects, Shard, ShardOptions};
 use meridian_proto::command::Command;

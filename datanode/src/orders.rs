@@ -8,8 +8,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::data::is_dead;
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_cluster::data::is_dead;
+use meridian_cluster::{CatalogView, Cluster};
 use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
 use meridian_proto::era::OlderCatalog;

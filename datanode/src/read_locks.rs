@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use meridian_client::cluster::rows_to_lock;
+use meridian_cluster::rows_to_lock;
 use meridian_engine::Shard;
 use meridian_proto::catalog::Table;
 use meridian_proto::{TransactionId, Ts};

@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use datafusion::physical_plan::ExecutionPlan;
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_client::cluster::ScanPart;
+use meridian_cluster::ScanPart;
 use meridian_engine::{Answer as Outcome, Resolve, ScanStatistics, Shard};
 use meridian_fragment::{Account, Measured, is_one_step, leaves_of, measured, timed};
 use meridian_proto::catalog::Table;

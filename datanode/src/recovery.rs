@@ -10,8 +10,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use meridian_client::cluster::CatalogView;
-use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
+use meridian_cluster::CatalogView;
+use meridian_cluster::channel::CATALOG_BYTES_MAX;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::wire::recovery_server::{Recovery, RecoveryServer};
 use meridian_proto::{Refusal, frame, wire};

@@ -1,7 +1,7 @@
 //! Frees the memory of replayed tombstones. A replay brings those of hours within minutes, so they cannot wait for
 //! `data.history` (R55).
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_engine::Shard;
 use meridian_proto::catalog::Table;
 use meridian_proto::workspace::workspace_of;

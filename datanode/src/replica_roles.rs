@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use meridian_client::cluster::{CatalogView, CatalogWatch, Cluster, MetaClient};
+use meridian_cluster::{CatalogView, CatalogWatch, Cluster, MetaClient};
 use meridian_engine::{ChunkSpec, Shard, SortKey};
 use meridian_proto::catalog::{Chunk, ChunkState, Table};
 use meridian_proto::replicas::ReplicaSet;

@@ -29,8 +29,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{OptionFuture, join, join4};
-use meridian_client::cluster::Cluster;
-use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
+use meridian_cluster::Cluster;
+use meridian_cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_engine::Shard;
 use meridian_engine::replica::{Message, Outgoing, Role};
 use meridian_proto::wire::replication_server::ReplicationServer;

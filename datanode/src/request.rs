@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::physical_plan::ExecutionPlan;
-use meridian_client::cluster::{Maintenance, PlanObject};
+use meridian_cluster::{Maintenance, PlanObject};
 use meridian_engine::{Decide, DeletedRows, Settled, Write, WriteMode};
 use meridian_fragment::{BARE_VERSION, SharedFragment, decode, decode_bare, fragment_version, leaf_of, leaves_of};
 use meridian_proto::convert::ConvertError;

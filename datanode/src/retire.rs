@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use meridian_client::cluster::{CatalogView, Cluster, SendError};
+use meridian_cluster::{CatalogView, Cluster, SendError};
 use meridian_engine::{Shard, Verdict};
 use meridian_proto::command::Command;
 use meridian_proto::{ChunkId, NodeId, Refusal, WIRE_VERSION, wire};

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::Cluster;
+use meridian_cluster::Cluster;
 use meridian_engine::{Scan, Shard};
 use meridian_proto::command::Command;
 use meridian_proto::wire::SealState;

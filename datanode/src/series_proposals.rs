@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::Cluster;
+use meridian_cluster::Cluster;
 use meridian_engine::Shard;
 use meridian_engine::series_choice::{SeriesCandidate, is_series_type};
 use meridian_proto::catalog::Table;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use datafusion::execution::runtime_env::RuntimeEnv;
 use futures::future::{join_all, try_join_all};
-use meridian_client::cluster::{CatalogView, Cluster, Maintenance};
+use meridian_cluster::{CatalogView, Cluster, Maintenance};
 use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, Shard, ShardStatus, Undo};
 use meridian_proto::ClusterId;
 use meridian_proto::catalog::ChunkState;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
-use meridian_client::cluster::transaction::StatementStamp;
-use meridian_client::cluster::{CommitError, Transactions};
+use meridian_cluster::transaction::StatementStamp;
+use meridian_cluster::{CommitError, Transactions};
 use meridian_engine::Shard;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{Command, CreateTable, Reply};

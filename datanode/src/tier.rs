@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::future::{LocalBoxFuture, join};
 use futures::stream::LocalBoxStream;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
-use meridian_client::cluster::Cluster;
+use meridian_cluster::Cluster;
 use meridian_engine::{Object, Objects};
 use meridian_proto::command::Command;
 use meridian_proto::release::ClusterVersion;

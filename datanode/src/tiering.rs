@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::{join3, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_client::cluster::data::is_dead;
-use meridian_client::cluster::{CatalogView, Cluster, Maintained};
+use meridian_cluster::data::is_dead;
+use meridian_cluster::{CatalogView, Cluster, Maintained};
 use meridian_engine::{Object, Shard, TierOutcome};
 use meridian_proto::catalog::Chunk;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE};

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use meridian_client::cluster::CatalogWatch;
+use meridian_cluster::CatalogWatch;
 use meridian_engine::ShardStatus;
 use meridian_proto::catalog::Table;
 use meridian_proto::durations::Durations;

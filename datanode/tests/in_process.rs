@@ -12,7 +12,7 @@ use datafusion::functions_aggregate::all_default_aggregate_functions;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::prelude::{DataFrame, Expr, SessionConfig, SessionContext, cast, col, lit};
 use futures::TryStreamExt;
-use meridian_client::cluster::{PlanObject, ScanPart};
+use meridian_cluster::{PlanObject, ScanPart};
 use meridian_datanode::{DataNode, DataNodeError};
 use meridian_fragment::{SharedFragment, check_allowed};
 use meridian_proto::command::Command;

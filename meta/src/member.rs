@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
-use meridian_client::cluster::{Channels, LocalMember, MetaClient};
+use meridian_cluster::channel::CATALOG_BYTES_MAX;
+use meridian_cluster::{Channels, LocalMember, MetaClient};
 use meridian_proto::catalog::NodeState;
 use meridian_proto::placement::{HandOver, Occasion, PlacementCommand};
 use meridian_proto::wire::founder_server::FounderServer;

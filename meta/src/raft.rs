@@ -18,7 +18,7 @@ use std::time::Duration;
 use addresses::AddressBook;
 use machine::{Machine, Published};
 pub use machine::{Progress, State};
-use meridian_client::cluster::Channels;
+use meridian_cluster::Channels;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::start::Start;
 use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use meridian_client::cluster::subject::Subject;
-use meridian_client::cluster::{Channels, LocalMember};
+use meridian_cluster::subject::Subject;
+use meridian_cluster::{Channels, LocalMember};
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::{Command, JoinNode, Reply};
 use meridian_proto::era::OlderCatalog;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use meridian_client::cluster::{CatalogView, CatalogWatch, Channels, MetaClient};
+use meridian_cluster::{CatalogView, CatalogWatch, Channels, MetaClient};
 use meridian_meta::{Bootstrap, Member, MemberOptions, MetaError};
 use meridian_proto::catalog::{NodeRole, NodeState};
 use meridian_proto::command::{Command, CreateTable, JoinNode, Reply};

@@ -12,8 +12,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use meridian_client::cluster::credentials::{CertificateFiles, read_chain, read_key, revocations_of, unusable};
-use meridian_client::cluster::subject::{Holder, Subject};
+use meridian_cluster::credentials::{CertificateFiles, read_chain, read_key, revocations_of, unusable};
+use meridian_cluster::subject::{Holder, Subject};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use meridian_client::cluster::credentials::{read_chain, unusable};
+use meridian_cluster::credentials::{read_chain, unusable};
 use x509_certificate::X509Certificate;
 use x509_certificate::rfc5280::Version;
 

@@ -9,23 +9,24 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("hyperfunctions", &["proto"]),
     ("fragment", &["proto", "hyperfunctions"]),
     ("client/derive", &[]),
-    ("client", &["proto", "derive"]),
+    ("cluster", &["proto"]),
+    ("client", &["proto", "cluster", "derive"]),
     ("store", &["proto"]),
-    ("backup", &["proto", "client", "store"]),
-    ("meta", &["proto", "client"]),
+    ("backup", &["proto", "cluster", "store"]),
+    ("meta", &["proto", "cluster"]),
     ("datanode/engine", &["proto"]),
     // Its tests start a member of the meta group.
-    ("datanode", &["proto", "client", "fragment", "hyperfunctions", "engine", "store", "meta"]),
+    ("datanode", &["proto", "cluster", "fragment", "hyperfunctions", "engine", "store", "meta"]),
     ("planner/pgtypes", &["proto"]),
     ("planner/files", &["pgtypes", "planner-base", "proto"]),
-    ("planner/base", &["client", "fragment", "hyperfunctions", "pgtypes", "proto"]),
+    ("planner/base", &["cluster", "fragment", "hyperfunctions", "pgtypes", "proto"]),
     ("planner/syntax", &["hyperfunctions", "pgtypes", "planner-base", "proto"]),
     ("planner/binder", &["hyperfunctions", "pgtypes", "planner-base", "planner-syntax", "proto"]),
-    ("planner/physical", &["client", "fragment", "planner-base", "proto"]),
+    ("planner/physical", &["cluster", "fragment", "planner-base", "proto"]),
     (
         "planner/logical",
         &[
-            "client",
+            "cluster",
             "fragment",
             "hyperfunctions",
             "pgtypes",
@@ -39,7 +40,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "planner/catalog",
         &[
             "backup",
-            "client",
+            "cluster",
             "hyperfunctions",
             "pgtypes",
             "planner-base",
@@ -73,7 +74,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "planner/session",
         &[
             "backup",
-            "client",
+            "cluster",
             "fragment",
             "hyperfunctions",
             "pgtypes",
@@ -94,6 +95,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "planner",
         &[
             "client",
+            "cluster",
             "fragment",
             "hyperfunctions",
             "pgtypes",
@@ -111,6 +113,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "proto",
             "client",
+            "cluster",
             "fragment",
             "hyperfunctions",
             "store",
@@ -124,8 +127,8 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("jepsen", &["proto", "client"]),
-    ("jepsen/sim", &["proto", "client", "meta", "engine"]),
-    ("benches", &["proto", "client", "meta", "engine"]),
+    ("jepsen/sim", &["proto", "cluster", "meta", "engine"]),
+    ("benches", &["proto", "client", "cluster", "meta", "engine"]),
 ];
 
 /// A package that is no member of the workspace, so that nobody needs libFuzzer, and what it may depend on.

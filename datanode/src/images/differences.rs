@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use futures::future::{join, try_join_all};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_engine::pace::breathe;
 use meridian_engine::{DeletedRows, DifferenceSpec, Shard};
 use meridian_proto::schema::TableSchema;

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::{try_join, try_join3};
-use meridian_client::cluster::CatalogView;
-use meridian_client::cluster::channel::Traffic;
-use meridian_client::cluster::data::is_dead;
+use meridian_cluster::CatalogView;
+use meridian_cluster::channel::Traffic;
+use meridian_cluster::data::is_dead;
 use meridian_engine::{CopyPart, Shard};
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::wire::copy_part::Part;

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join;
-use meridian_client::cluster::channel::Traffic;
-use meridian_client::cluster::data::is_dead;
+use meridian_cluster::channel::Traffic;
+use meridian_cluster::data::is_dead;
 use meridian_engine::Shard;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, wire};
 use tokio::sync::Notify;

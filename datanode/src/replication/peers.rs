@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meridian_client::cluster::channel::{MESSAGE_BYTES_MAX, Traffic};
-use meridian_client::cluster::{CatalogView, Cluster, NodeChannel};
+use meridian_cluster::channel::{MESSAGE_BYTES_MAX, Traffic};
+use meridian_cluster::{CatalogView, Cluster, NodeChannel};
 use meridian_proto::wire::replication_client::ReplicationClient;
 use meridian_proto::{CatalogVersion, ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::{join_all, try_join_all};
 use futures::stream::FusedStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_engine::Shard;
 use meridian_engine::replica::Message;
 use meridian_proto::catalog::Chunk;

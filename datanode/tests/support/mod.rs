@@ -8,7 +8,7 @@ use arrow::array::{ArrayRef, Float64Array, RecordBatch, StringArray, TimestampMi
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use datafusion::physical_plan::ExecutionPlan;
-use meridian_client::cluster::{CatalogView, Channels, Cluster, Fragment, PlanObject, ScanPart, ScanStream};
+use meridian_cluster::{CatalogView, Channels, Cluster, Fragment, PlanObject, ScanPart, ScanStream};
 use meridian_datanode::{DataNode, DataNodeOptions, HEARTBEAT, LoopChoice, ReplicationOptions, SCAN_BYTES_MAX_DEFAULT};
 use meridian_fragment::{ChunkScanExec, FRAGMENT_VERSION, encode};
 use meridian_meta::{Bootstrap, Member, MemberOptions};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_meta::catalog::{Catalog, Proposal};
 use meridian_proto::StartMark;
 use meridian_proto::command::Command;

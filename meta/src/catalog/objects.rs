@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use meridian_client::cluster::sequence_reached;
+use meridian_cluster::sequence_reached;
 use meridian_proto::catalog::{CatalogObjectKey, number_in_batch};
 use meridian_proto::command::Reply;
 use meridian_proto::continuous::INTERNAL;

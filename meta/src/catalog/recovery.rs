@@ -187,7 +187,7 @@ fn skip_of(sequence: &Sequence) -> i128 {
 
 #[cfg(test)]
 mod tests {
-    use meridian_client::cluster::CatalogView;
+    use meridian_cluster::CatalogView;
     use meridian_proto::catalog::{Cell, NodeState, REPLICATION_FACTOR_DEFAULT};
     use meridian_proto::command::Command;
     use meridian_proto::object::Object;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_client::cluster::Channels;
+use meridian_cluster::Channels;
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::wire::recovery_client::RecoveryClient;
 use meridian_proto::{ClusterId, wire};

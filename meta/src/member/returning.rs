@@ -123,7 +123,7 @@ fn access_catalog(opened: &Opened) -> Catalog {
 
 #[cfg(test)]
 mod tests {
-    use meridian_client::cluster::Channels;
+    use meridian_cluster::Channels;
     use meridian_proto::{ClusterId, NodeId};
 
     use super::*;

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use meridian_client::cluster::{Channels, MetaClient, NodeChannel};
+use meridian_cluster::{Channels, MetaClient, NodeChannel};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::release::Release;

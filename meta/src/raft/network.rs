@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use meridian_client::cluster::Channels;
-use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
+use meridian_cluster::Channels;
+use meridian_cluster::channel::CATALOG_BYTES_MAX;
 use meridian_proto::start::Start;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use meridian_client::cluster::data::never_connected;
+use meridian_cluster::data::never_connected;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::wire::data_node_client::DataNodeClient;
 use meridian_proto::{Incarnation, NodeId, Refusal, WIRE_VERSION, wire};

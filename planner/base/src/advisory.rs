@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::catalog::NodeState;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, OUT_OF_MEMORY};
 pub use meridian_proto::wire::AdvisoryKey as Key;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::catalog::{
     CatalogDelta, CatalogObject, Chunk, ChunkState, Hypertable, Node, NodeRole, NodeState, SpaceDimension, Table,
     TableKind,

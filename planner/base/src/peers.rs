@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
-use meridian_client::cluster::{CatalogView, Cluster, NodeChannel};
+use meridian_cluster::channel::MESSAGE_BYTES_MAX;
+use meridian_cluster::{CatalogView, Cluster, NodeChannel};
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::wire::sessions_client::SessionsClient;
 use meridian_proto::wire::usage_client::UsageClient;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
-use meridian_client::cluster::Cluster;
+use meridian_cluster::Cluster;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::object::{Object, Sequence, SequenceRange};

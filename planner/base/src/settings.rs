@@ -7,7 +7,7 @@ use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 use datafusion::common::HashMap;
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_pgtypes::{ByteaOutput, DateStyle, Encoding, Format, IntervalStyle, TimeZone};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 use meridian_proto::sqlstate::{

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_client::cluster::{CatalogView, LockWait};
+use meridian_cluster::{CatalogView, LockWait};
 use meridian_proto::catalog::{Node, NodeState};
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
 use meridian_proto::table_lock::{LockMode, TableLock};

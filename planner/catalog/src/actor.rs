@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::RoleId;
 use meridian_proto::role::{

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
-use meridian_client::cluster::split::date_time;
+use meridian_cluster::split::date_time;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_pgtypes::{Format, to_text};
 use meridian_planner_base::error::SqlError;

@@ -1,6 +1,6 @@
 //! Names of more than 63 bytes. Statements cut such a name, unless an older release has stored it whole.
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Object, ObjectKind};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
-use meridian_client::cluster::Cluster;
+use meridian_cluster::Cluster;
 use meridian_hyperfunctions::BucketGrid;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_physical::latest_time::latest_time;

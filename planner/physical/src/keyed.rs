@@ -16,7 +16,7 @@ use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::{StreamExt, TryStreamExt, future, stream};
-use meridian_client::cluster::Transaction;
+use meridian_cluster::Transaction;
 use meridian_fragment::{ChunkScanExec, operator_methods};
 use meridian_proto::constraint::Constraint;
 

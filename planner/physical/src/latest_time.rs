@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::physical_plan::execute_stream;
 use futures::TryStreamExt;
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_fragment::ChunkScanExec;
 use meridian_planner_base::errors::external;
 use meridian_proto::catalog::{Chunk, Table};

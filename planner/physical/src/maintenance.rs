@@ -7,7 +7,7 @@ use std::time::Duration;
 use datafusion::common::Result;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_client::cluster::{ChunkSizes, Cluster, Maintained, Maintenance};
+use meridian_cluster::{ChunkSizes, Cluster, Maintained, Maintenance};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::{ChunkId, Refusal};
 use tokio::time::Instant;

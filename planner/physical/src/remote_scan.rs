@@ -11,7 +11,7 @@ use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, Sched
 use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_fragment::join::Expression;
 use meridian_fragment::{BroadcastHashJoinExec, TreeWalk};
 use meridian_fragment::{ChunkScanExec, operator_methods};

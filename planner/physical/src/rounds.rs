@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::MemoryReservation;
 use futures::future::try_join_all;
-use meridian_client::cluster::{ScanPart, ScanStream};
+use meridian_cluster::{ScanPart, ScanStream};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::{Refusal, wire};
 use tokio::time::Instant;

@@ -17,9 +17,9 @@ use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use meridian_client::cluster::local::PointRead;
-use meridian_client::cluster::scan::with_schema;
-use meridian_client::cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStream};
+use meridian_cluster::local::PointRead;
+use meridian_cluster::scan::with_schema;
+use meridian_cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStream};
 use meridian_fragment::{
     BARE_VERSION, ChunkScanExec, EachSlotExec, SharedFragment, encode, encode_bare, finishes_slots, fragment_version,
 };

@@ -11,7 +11,7 @@ use datafusion::execution::TaskContext;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::future::join_all;
 use futures::{FutureExt, TryStreamExt};
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_fragment::ChunkScanExec;
 use meridian_fragment::survey::{SAMPLE_BYTES_MAX, Sketches, Steps, SurveyExec};
 use meridian_planner_base::errors::external;

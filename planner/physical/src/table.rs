@@ -15,7 +15,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::limit::LocalLimitExec;
 use futures::future::join_all;
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_fragment::ChunkScanExec;
 use meridian_fragment::PlanWalk;
 use meridian_planner_base::at_once::scan_at_once;

@@ -12,7 +12,7 @@ use datafusion::execution::memory_pool::TrackConsumersPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::{SessionState, TaskContext};
 use meridian_backup::Runner;
-use meridian_client::cluster::{Cluster, Transaction, Transactions};
+use meridian_cluster::{Cluster, Transaction, Transactions};
 use meridian_fragment::OperatorPool;
 use meridian_hyperfunctions::string_budget::set_bytes_max;
 use meridian_planner_base::activity::{Activity, NodeDirectories};

@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError};
 
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner_base::environment::RoleSwitch;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{Outcome, OutputColumn};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::CatalogView;
-use meridian_client::cluster::transaction::StatementStamp;
+use meridian_cluster::CatalogView;
+use meridian_cluster::transaction::StatementStamp;
 use meridian_proto::{CatalogVersion, CommandId, Ts};
 use tokio::time::Instant;
 

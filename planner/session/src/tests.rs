@@ -27,8 +27,8 @@ use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use meridian_client::cluster::split::split;
-use meridian_client::cluster::{CatalogView, ChunkSizes, Fragment, Maintained, Maintenance};
+use meridian_cluster::split::split;
+use meridian_cluster::{CatalogView, ChunkSizes, Fragment, Maintained, Maintenance};
 use meridian_fragment::{ChunkScanExec, ChunkSource, SortColumn, Want, decode, leaf_of, task_context};
 use meridian_pgtypes::Encoder;
 use meridian_planner_base::environment::Environment;
@@ -122,7 +122,7 @@ impl FragmentSource for MemorySource {
 
 /// All chunks have 40 rows and 1000 bytes, or 250 bytes when they are compressed.
 impl ChunkMaintenance for MemorySource {
-    fn cluster(&self) -> std::result::Result<&meridian_client::cluster::Cluster, Refusal> {
+    fn cluster(&self) -> std::result::Result<&meridian_cluster::Cluster, Refusal> {
         Err(Refusal::Unavailable("there is no cluster".to_owned()))
     }
 

@@ -17,7 +17,7 @@ mod attempts;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use meridian_client::cluster::LockWait;
+use meridian_cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;

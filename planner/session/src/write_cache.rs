@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 
 /// Estimated size of all entries: some thousand statements on narrow tables.
 const BYTES_MAX: usize = 32 << 20;

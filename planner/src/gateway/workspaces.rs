@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner_session::context::GatewayContext;
 use meridian_proto::catalog::NodeState;
 use meridian_proto::workspace::Workspace;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_cluster::{CatalogView, Cluster};
 use meridian_datanode::DataNode;
 use meridian_meta::Member;
 use meridian_planner::gateway::Counters;

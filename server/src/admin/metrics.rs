@@ -1,6 +1,6 @@
 //! Metrics in Prometheus' text format. A node has only the metrics of its roles.
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner::archive_period;
 use meridian_proto::TimeUs;
 use meridian_proto::archive::last_replayed;

@@ -20,7 +20,7 @@ use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
-use meridian_client::cluster::MetaClient;
+use meridian_cluster::MetaClient;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::http::uri::Authority;
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 
 use super::figures::Figures;
 use crate::certificates::{days_until, now_us};

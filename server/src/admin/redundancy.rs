@@ -1,7 +1,7 @@
 //! Whether the cluster can rely on this process, so that the next one may stop. A disruption budget of Kubernetes knows
 //! nothing but readiness.
 
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_cluster::{CatalogView, Cluster};
 use meridian_proto::catalog::{Chunk, Node, NodeState, Standing};
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CatalogVersion, NodeId, wire};

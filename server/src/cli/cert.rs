@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use meridian_client::cluster::subject::Holder;
+use meridian_cluster::subject::Holder;
 use meridian_proto::role::BOOTSTRAP_NAME;
 use tokio_rustls::rustls::pki_types::ServerName;
 

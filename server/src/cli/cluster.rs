@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
-use meridian_client::cluster::credentials::{CertificateFiles, Credentials};
-use meridian_client::cluster::{Channels, MetaClient};
+use meridian_cluster::credentials::{CertificateFiles, Credentials};
+use meridian_cluster::{Channels, MetaClient};
 use meridian_proto::wire::usage_client::UsageClient;
 use meridian_proto::{Refusal, wire};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::{Cluster, Transactions};
+use meridian_cluster::{Cluster, Transactions};
 use meridian_meta::{Bootstrap, Member, MemberOptions};
 use meridian_planner::gateway::pg::WaitingRoom;
 use meridian_planner::gateway::{self, Gateway, GatewayOptions};

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use meridian_client::cluster::CatalogWatch;
+use meridian_cluster::CatalogWatch;
 use meridian_proto::release::{ClusterVersion, Release};
 
 use crate::failure::Failure;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_client::cluster::Cluster;
+use meridian_cluster::Cluster;
 use meridian_datanode::identity::{Folder, Identity};
 use meridian_datanode::{DataNode, DataNodeOptions};
 use meridian_proto::catalog::NodeRole;

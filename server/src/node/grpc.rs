@@ -7,11 +7,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use meridian_client::cluster::LocalListener;
-use meridian_client::cluster::addressee::OwnNodes;
-use meridian_client::cluster::channel::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX};
-use meridian_client::cluster::credentials::Credentials;
-use meridian_client::cluster::subject::Subject;
+use meridian_cluster::LocalListener;
+use meridian_cluster::addressee::OwnNodes;
+use meridian_cluster::channel::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX};
+use meridian_cluster::credentials::Credentials;
+use meridian_cluster::subject::Subject;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::INVALID_AUTHORIZATION_SPECIFICATION;
 use tokio::task::JoinHandle;

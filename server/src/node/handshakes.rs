@@ -7,9 +7,9 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt, future};
-use meridian_client::cluster::credentials::Credentials;
-use meridian_client::cluster::subject::Subject;
-use meridian_client::cluster::watched::Watched;
+use meridian_cluster::credentials::Credentials;
+use meridian_cluster::subject::Subject;
+use meridian_cluster::watched::Watched;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use meridian_client::cluster::MetaClient;
+use meridian_cluster::MetaClient;
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::wire;
 use tokio::time::Instant;

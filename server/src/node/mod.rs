@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use meridian_client::cluster::{Channels, Cluster, MetaClient};
+use meridian_cluster::{Channels, Cluster, MetaClient};
 use meridian_planner::gateway::pg::{Admission, WaitingRoom};
 use serde_json::json;
 use tokio::sync::RwLock;

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use meridian_client::cluster::MetaClient;
+use meridian_cluster::MetaClient;
 use meridian_datanode::RecoveryService;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::wire;

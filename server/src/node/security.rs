@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use meridian_client::cluster::credentials::{CertificateFiles, Credentials};
-use meridian_client::cluster::subject::Holder;
+use meridian_cluster::credentials::{CertificateFiles, Credentials};
+use meridian_cluster::subject::Holder;
 use meridian_planner::gateway::pg::{Admission, AdmissionOptions, DefaultRules};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_cluster::{CatalogView, Cluster};
 use meridian_proto::NodeId;
 use meridian_proto::command::Command;
 use meridian_proto::placement::{NodeChange, PlacementCommand};

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use meridian_client::cluster::{Channels, MetaClient};
+use meridian_cluster::{Channels, MetaClient};
 use meridian_proto::command::Command as CatalogCommand;
 use tokio::time::{Instant, sleep};
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::credentials::{CertificateFiles, Credentials};
-use meridian_client::cluster::subject::{Holder, Subject};
-use meridian_client::cluster::{Channels, MetaClient};
+use meridian_cluster::credentials::{CertificateFiles, Credentials};
+use meridian_cluster::subject::{Holder, Subject};
+use meridian_cluster::{Channels, MetaClient};
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::{Command, JoinNode};
 use meridian_proto::role::Role;

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_client::cluster::credentials::{CertificateFiles, Credentials};
-use meridian_client::cluster::{CatalogView, Channels};
+use meridian_cluster::credentials::{CertificateFiles, Credentials};
+use meridian_cluster::{CatalogView, Channels};
 use meridian_proto::catalog::CatalogDelta;
 use meridian_proto::wire::founder_client::FounderClient;
 use meridian_proto::wire::recovery_client::RecoveryClient;

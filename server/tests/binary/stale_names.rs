@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_client::cluster::{Channels, MetaClient};
+use meridian_cluster::{Channels, MetaClient};
 use meridian_proto::wire;
 use tokio::time::{Instant, sleep};
 

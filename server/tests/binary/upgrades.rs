@@ -1,6 +1,6 @@
 //! Rolling upgrades. The same binary acts as the next release, with a further command and another fragment version.
 
-use meridian_client::cluster::{Channels, MetaClient};
+use meridian_cluster::{Channels, MetaClient};
 use meridian_proto::command::Command;
 use meridian_proto::release::{ClusterVersion, NEXT_RELEASE_VARIABLE};
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use meridian_client::cluster::coordinator::{Coordinator, End};
+use meridian_cluster::coordinator::{Coordinator, End};
 use meridian_engine::DeletedRows;
 use meridian_engine::replica::{Decide, Undo, Write, WriteMode};
 use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, TransactionId, Ts};

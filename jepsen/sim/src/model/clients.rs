@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::Scalar;
-use meridian_client::cluster::twins::Twins;
+use meridian_cluster::twins::Twins;
 use meridian_engine::pace::executor;
 use meridian_engine::shard::PointFilter;
 use meridian_engine::{

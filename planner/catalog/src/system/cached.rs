@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use arrow::array::RecordBatch;
 use datafusion::common::Result;
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_pgtypes::Format;
 
 use super::definitions::{Definition, INFORMATION_SCHEMA};

@@ -9,7 +9,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use futures::future::join_all;
-use meridian_client::cluster::MetaClient;
+use meridian_cluster::MetaClient;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::Name;
 use meridian_planner_syntax::types::row_schema;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
-use meridian_client::cluster::ChunkSizes;
+use meridian_cluster::ChunkSizes;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::{Chunk, Hypertable, Table};
 use meridian_proto::command::{Command, Reply};

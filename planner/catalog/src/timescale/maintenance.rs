@@ -14,7 +14,7 @@ use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_client::cluster::{ChunkSizes, Maintenance};
+use meridian_cluster::{ChunkSizes, Maintenance};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;

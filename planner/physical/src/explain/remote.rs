@@ -8,7 +8,7 @@ use std::time::Duration;
 use datafusion::logical_expr::Operator;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_fragment::BroadcastHashJoinExec;
 use meridian_fragment::{Bound, ChunkScanExec, Measured, SortColumn, Want};
 use serde_json::{Value, json};

@@ -12,7 +12,7 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, execute_stream,
 };
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_client::cluster::scan::with_schema;
+use meridian_cluster::scan::with_schema;
 use meridian_fragment::join::Plan;
 use meridian_fragment::operator_methods;
 use meridian_planner_base::errors::external;

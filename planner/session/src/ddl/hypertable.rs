@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_client::cluster::{CatalogView, Sealed};
+use meridian_cluster::{CatalogView, Sealed};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;

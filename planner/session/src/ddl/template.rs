@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use futures::TryStreamExt;
-use meridian_client::cluster::CatalogView;
-use meridian_client::cluster::transaction::StatementStamp;
+use meridian_cluster::CatalogView;
+use meridian_cluster::transaction::StatementStamp;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_proto::catalog::Table;

@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
-use meridian_client::cluster::{Lock, LockWait, Transaction, rows_to_lock};
+use meridian_cluster::{Lock, LockWait, Transaction, rows_to_lock};
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;

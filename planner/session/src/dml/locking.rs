@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{Array, AsArray, RecordBatch, UInt64Array};
 use arrow::compute::{concat_batches, take_arrays, take_record_batch};
 use arrow::datatypes::Int64Type;
-use meridian_client::cluster::LockWait;
+use meridian_cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_binder::statement::{BoundLock, BoundOperation};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-use meridian_client::cluster::Transaction;
-use meridian_client::cluster::chunk_limit::SparseRowBuffer;
+use meridian_cluster::Transaction;
+use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_proto::Refusal;

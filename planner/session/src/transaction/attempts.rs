@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::scalar::ScalarValue;
-use meridian_client::cluster::LockWait;
+use meridian_cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::EvaluationState;
 use meridian_planner_base::outcome::Outcome;

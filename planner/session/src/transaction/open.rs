@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_client::cluster::{CatalogView, OwnWorkspace, Transaction};
+use meridian_cluster::{CatalogView, OwnWorkspace, Transaction};
 use meridian_planner_catalog::statement_catalog::{Deferred, Overlay, Past};
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;

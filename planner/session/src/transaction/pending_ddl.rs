@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use meridian_client::cluster::{CatalogView, OwnWorkspace};
+use meridian_cluster::{CatalogView, OwnWorkspace};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};

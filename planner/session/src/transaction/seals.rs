@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_client::cluster::{CatalogView, Sealed};
+use meridian_cluster::{CatalogView, Sealed};
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{Command, DimensionChange};
 use meridian_proto::{ChunkId, Epoch, Refusal};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use meridian_client::cluster::{CatalogView, LockWait, OwnWorkspace};
+use meridian_cluster::{CatalogView, LockWait, OwnWorkspace};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_base::table_locks::{Turn, next_number};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_client::cluster::OwnWorkspace;
+use meridian_cluster::OwnWorkspace;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;

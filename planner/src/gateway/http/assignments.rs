@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::actor::Actor;
 use meridian_proto::Refusal;

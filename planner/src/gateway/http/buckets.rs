@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner_catalog::actor::Actor;
 use meridian_planner_catalog::statement_catalog::PUBLIC;
 use meridian_planner_catalog::system::is_built_in_schema;

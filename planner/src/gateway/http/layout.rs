@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, FixedSizeBinaryArray, Int16Array, RecordBatch};
 use arrow::datatypes::{Field, Schema};
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::Name;
 use meridian_proto::SqlType;

@@ -1,7 +1,7 @@
 //! The commands that create an empty copy of a table in another schema, with the same owner and grants. SQL would not
 //! do: the sender may lack the privileges, and no expression of the table may run with those of another role.
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner_catalog::copied_sequences::redirect_sequences;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::{Table, table_of_batch};

@@ -8,7 +8,7 @@ mod network;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use meridian_client::cluster::reloaded::Reloaded;
+use meridian_cluster::reloaded::Reloaded;
 use tracing::warn;
 
 use self::fields::{Field, Line, Token};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_cluster::{CatalogView, Cluster};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::password::Verifier;
 use meridian_planner_catalog::actor::{Actor, role_id};

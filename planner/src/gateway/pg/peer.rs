@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::password::Verifier;
 use meridian_planner_session::session::meta_deadline;

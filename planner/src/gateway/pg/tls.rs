@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
-use meridian_client::cluster::credentials::{peer_of, read_authority, read_chain, read_key, revocations_of, unusable};
-use meridian_client::cluster::reloaded::Reloaded;
-use meridian_client::cluster::subject::Holder;
-use meridian_client::cluster::watched::{Verifier, Watch};
+use meridian_cluster::credentials::{peer_of, read_authority, read_chain, read_key, revocations_of, unusable};
+use meridian_cluster::reloaded::Reloaded;
+use meridian_cluster::subject::Holder;
+use meridian_cluster::watched::{Verifier, Watch};
 use meridian_proto::wire::SessionEncryption;
 use ring::digest;
 use rustls::pki_types::CertificateDer;

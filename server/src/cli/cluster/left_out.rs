@@ -2,7 +2,7 @@
 //! was founded, so its own view is the better base. The other nodes have followed the recovered catalog since, and
 //! the better base may replace that catalog only if they lose no row by it.
 
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_proto::CatalogVersion;
 use meridian_proto::catalog::{CatalogDelta, CatalogObject, Setting};
 use meridian_proto::era::{self, Recovered};

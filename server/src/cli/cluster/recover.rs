@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::{join_all, try_join_all};
-use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
-use meridian_client::cluster::{CatalogView, Channels, MetaClient};
+use meridian_cluster::channel::CATALOG_BYTES_MAX;
+use meridian_cluster::{CatalogView, Channels, MetaClient};
 use meridian_meta::catalog::Catalog;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
-use meridian_client::cluster::{CatalogView, Channels};
+use meridian_cluster::channel::CATALOG_BYTES_MAX;
+use meridian_cluster::{CatalogView, Channels};
 use meridian_proto::catalog::{CatalogDelta, Chunk, Node};
 use meridian_proto::era::{self, Recovered};
 use meridian_proto::timeline::TimelinePoint;

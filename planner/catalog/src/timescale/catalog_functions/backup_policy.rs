@@ -7,7 +7,7 @@ use std::time::Duration;
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use meridian_backup::BackupOptions;
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_pgtypes::{Format, parse_interval, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::length_us;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
-use meridian_client::cluster::split::date_time;
+use meridian_cluster::split::date_time;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::convert::constant;

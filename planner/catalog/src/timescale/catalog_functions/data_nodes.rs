@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
-use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_cluster::{CatalogView, Cluster};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::Command;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use meridian_client::cluster::{CatalogView, Maintenance};
+use meridian_cluster::{CatalogView, Maintenance};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::environment::Environment;
 use meridian_planner_base::error::SqlError;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::scalar::ScalarValue;
-use meridian_client::cluster::split::date_time;
+use meridian_cluster::split::date_time;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::length_us;

@@ -8,7 +8,7 @@ use arrow::array::{ArrayRef, AsArray, BooleanArray, NullArray, RecordBatch, UInt
 use arrow::compute::{concat_batches, filter, filter_record_batch, min, take, take_record_batch};
 use arrow::datatypes::{SchemaRef, UInt32Type};
 use futures::TryStreamExt;
-use meridian_client::cluster::Lock;
+use meridian_cluster::Lock;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::Prehashed;

@@ -8,7 +8,7 @@ use arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use arrow::compute::{cast, concat_batches, filter, filter_record_batch, take};
 use datafusion::execution::memory_pool::MemoryConsumer;
 use futures::TryStreamExt;
-use meridian_client::cluster::Lock;
+use meridian_cluster::Lock;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;

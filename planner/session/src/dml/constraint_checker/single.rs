@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use meridian_client::cluster::transaction::StatementStamp;
-use meridian_client::cluster::{Lock, SingleChange, rows_to_lock};
+use meridian_cluster::transaction::StatementStamp;
+use meridian_cluster::{Lock, SingleChange, rows_to_lock};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::as_referenced;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use futures::TryStreamExt;
-use meridian_client::cluster::transaction::StatementStamp;
-use meridian_client::cluster::twins::Twins;
+use meridian_cluster::transaction::StatementStamp;
+use meridian_cluster::twins::Twins;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 

@@ -12,7 +12,7 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statements::insert::Insert;
 
 use datafusion::scalar::ScalarValue;
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_pgtypes::Format;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;

@@ -9,7 +9,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::physical_plan::ExecutionPlan;
 use futures::TryStreamExt;
-use meridian_client::cluster::Lock;
+use meridian_cluster::Lock;
 use meridian_fragment::check_allowed;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;

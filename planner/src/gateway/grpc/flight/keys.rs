@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Int32Array, RecordBatch, StringArray, UInt8Array};
 use arrow_flight::sql::UpdateDeleteRules;
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;

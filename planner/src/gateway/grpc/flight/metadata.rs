@@ -9,7 +9,7 @@ use arrow_flight::sql::metadata::{
 use arrow_flight::sql::{
     Command, CommandGetTables, Nullable, Searchable, SqlInfo, SqlSupportedTransaction, XdbcDataType,
 };
-use meridian_client::cluster::CatalogView;
+use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::PUBLIC;
 use meridian_planner_syntax::name::Name;

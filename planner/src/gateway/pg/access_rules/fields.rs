@@ -4,7 +4,7 @@ use std::iter::Peekable;
 use std::path::Path;
 use std::str::Chars;
 
-use meridian_client::cluster::reloaded::WatchedFiles;
+use meridian_cluster::reloaded::WatchedFiles;
 
 /// Most files that include one another in a row. The limit ends a circle.
 const INCLUDE_DEPTH_MAX: usize = 10;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_client::cluster::Cluster;
+use meridian_cluster::Cluster;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::placement::{MoveChunk, PlacementCommand};
 use meridian_proto::sqlstate::{

@@ -12,8 +12,8 @@ use meridian_proto::{ChunkId, NodeId, Refusal, SchemaVersion, TransactionId, Ts,
 
 use super::change::{ChunkWrite, Gone, add_gone};
 use super::{Inner, Patience, Route, Staged, StatementStamp, Transaction, resolve_request, route};
-use crate::cluster::coordinator::Piece;
-use crate::cluster::data::SendError;
+use crate::coordinator::Piece;
+use crate::data::SendError;
 
 /// Memory of the rows from which a write batch travels alone. Its call then costs little beside its rows.
 const ALONE_BYTES: usize = 1 << 20;

@@ -4,7 +4,7 @@
 use meridian_proto::{ChunkId, Refusal};
 
 use super::{Inner, WRITE_TIMEOUT};
-use crate::cluster::view::CatalogView;
+use crate::view::CatalogView;
 
 impl Inner {
     /// Waits for as long as a write would until all of these chunks have their minimum.

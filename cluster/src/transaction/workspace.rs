@@ -13,8 +13,8 @@ use tracing::debug;
 use super::{
     CommitError, Inner, Patience, RETRY_PAUSE_MAX, Transaction, Transactions, WRITE_TIMEOUT, resolve_all, route,
 };
-use crate::cluster::coordinator::{Decide, End};
-use crate::cluster::view::CatalogView;
+use crate::coordinator::{Decide, End};
+use crate::view::CatalogView;
 
 /// Longest wait of a statement for the commit record's chunk of another transaction's DDL.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);

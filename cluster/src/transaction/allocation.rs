@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::{Inner, Transaction, WRITE_TIMEOUT};
-use crate::cluster::chunk_limit::NewCells;
-use crate::cluster::split::{CellRows, Parts};
-use crate::cluster::view::CatalogView;
+use crate::chunk_limit::NewCells;
+use crate::split::{CellRows, Parts};
+use crate::view::CatalogView;
 
 impl Transaction {
     /// Splits the rows by chunk. Missing chunks are allocated.

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::change::{ChunkWrite, Gone};
 use super::{StatementStamp, Transaction, Transactions};
-use crate::cluster::view::CatalogView;
+use crate::view::CatalogView;
 
 impl Transaction {
     /// Sends a write intent without locks or checks; [`Self::settle`] waits until it is durable.

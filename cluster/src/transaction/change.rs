@@ -11,7 +11,7 @@ use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ChunkId, Refusal, wire};
 
 use super::{StatementStamp, Transaction};
-use crate::cluster::split::CellRows;
+use crate::split::CellRows;
 
 /// Size at which new rows are cut into several batches. A shard takes 64 MiB at once, and rows differ in length.
 const PIECE_BYTES: usize = 16 << 20;

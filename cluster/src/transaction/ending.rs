@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::{CommitError, Inner, Patience, UNLOCK_AFTER, WRITE_TIMEOUT, locks};
-use crate::cluster::coordinator::Decide;
-use crate::cluster::view::CatalogView;
+use crate::coordinator::Decide;
+use crate::view::CatalogView;
 
 /// Longest wait for the commit record's chunk before the other participants hear of a rollback.
 const HOLDER_WAIT: Duration = Duration::from_secs(1);

@@ -12,10 +12,10 @@ use super::bundles::{BUNDLE_CHUNKS_MAX, EncodedWrite, encode_writes};
 use super::change::ChunkWrite;
 use super::ending::safer_than_holder;
 use super::{CommitError, Patience, StatementStamp, Transaction, decide_request, route};
-use crate::cluster::coordinator::{Coordinator, Decide, End};
-use crate::cluster::data::is_dead;
-use crate::cluster::split::Parts;
-use crate::cluster::view::CatalogView;
+use crate::coordinator::{Coordinator, Decide, End};
+use crate::data::is_dead;
+use crate::split::Parts;
+use crate::view::CatalogView;
 
 /// Size of the last rows up to which the commit record's shard waits for the other shards, to save a sync.
 const KEPT_BYTES_MAX: usize = 128 << 10;

@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::{StatementStamp, Transaction, Transactions};
-use crate::cluster::split::Parts;
+use crate::split::Parts;
 
 /// Rounds of one queue that run at a time: one is being synced while the next one travels.
 const SLOTS: usize = 2;

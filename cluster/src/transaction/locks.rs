@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use super::{Inner, Patience, Route, StatementStamp, Transaction, WRITE_TIMEOUT, change, wire_transaction};
-use crate::cluster::coordinator::End;
-use crate::cluster::data::is_dead;
-use crate::cluster::view::CatalogView;
+use crate::coordinator::End;
+use crate::data::is_dead;
+use crate::view::CatalogView;
 
 /// Longest time for which a data node waits for a lock before it answers. The gateway then asks again.
 const WAIT_AT_NODE: Duration = Duration::from_secs(5);

@@ -8,8 +8,8 @@ use meridian_proto::catalog::Table;
 use meridian_proto::{ChunkId, Refusal, Ts, wire};
 
 use super::{Lock, LockWait, StatementStamp, Transaction, route};
-use crate::cluster::late::ChangedRow;
-use crate::cluster::local::{Fragment, ScanPart};
+use crate::late::ChangedRow;
+use crate::local::{Fragment, ScanPart};
 
 /// The change of a row that stays in its chunk.
 pub struct SingleChange<'a> {
