@@ -10,6 +10,7 @@ use crate::ids::{
 };
 use crate::job::{Action, Job, Schedule};
 use crate::object::{Comment, Object, ObjectKind, SequenceRange};
+use crate::packed::Packed;
 use crate::placement::PlacementCommand;
 use crate::release::{ClusterVersion, Release};
 use crate::replicas::LogEnd;
@@ -242,7 +243,7 @@ impl Command {
                 ClusterVersion::SECOND
             }
             _ if self.has_missing_values() || self.has_row_security() => ClusterVersion::SECOND,
-            _ => self.types().into_iter().map(SqlType::version).max().unwrap_or_default(),
+            _ => self.types().into_iter().map(type_version).max().unwrap_or_default(),
         }
     }
 
@@ -300,6 +301,14 @@ impl Command {
             }
             _ => false,
         }
+    }
+}
+
+/// The first cluster version whose catalog can hold the type (R43).
+fn type_version(sql_type: &SqlType) -> ClusterVersion {
+    match sql_type.innermost() {
+        SqlType::Packed(packed) if *packed as usize > Packed::DateRange as usize => ClusterVersion::SECOND,
+        _ => ClusterVersion::NONE,
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+pub use meridian_types::FIRST_OID;
+
 macro_rules! identity {
     ($(#[$doc:meta])* $name:ident($raw:ty)) => {
         $(#[$doc])*
@@ -118,9 +120,6 @@ impl StartMark {
         self != Self::NONE
     }
 }
-
-/// First OID that the catalog assigns. Those below belong to PostgreSQL's own objects.
-pub const FIRST_OID: u32 = 16_384;
 
 /// A database, by its OID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,31 +1,19 @@
-//! Definitions that all parts of Meridian share: ids, time, types, objects of the catalog, the slot hash, rejections,
-//! the record frame of all logs, and the messages between nodes.
+//! Definitions that all parts of Meridian share: ids, objects of the catalog, the slot hash, rejections, the record
+//! frame of all logs, and the messages between nodes. The modules of `meridian-types` are re-exported.
 //!
-//! `ids`, `time`, `calendar`, `types` and `modifier` are basic values. `schema`, `constraint`, `compression`, `object`,
-//! `role`, `database`, `catalog` and `job` are objects built from them, and `command` changes these. `start`
-//! distinguishes the processes of a node. `slot` places rows, `row_hash` identifies rows, and `key_hash` identifies
-//! their keys. `rows` and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer.
-//! `convert` translates to and from `wire`. `leaf` has the requests of scan strategies to shards. `zone` has the rules
-//! of time zones. `era` distinguishes the timelines of a catalog. `sqlstate` names the codes of errors. `bytea` reads
-//! escaped bytes. `numeric` and `packed` hold values as byte strings. `nan` makes all NaNs alike. `durations` and
-//! `usage` add up what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version.
-//! `uuidv7` reads the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has the
-//! value of an added column in older rows. `time_cover` sums up the times of changed rows. `series` has the columns by
-//! which segments are sorted.
+//! `schema`, `constraint`, `compression`, `object`, `role`, `database`, `catalog` and `job` are objects of the catalog,
+//! and `command` changes these. `start` distinguishes the processes of a node. `slot` places rows, `row_hash`
+//! identifies rows, and `key_hash` identifies their keys. `rows` and `frame` are formats for sending and storing bytes.
+//! `refusal` is a node's negative answer. `convert` translates to and from `wire`. `leaf` has the requests of scan
+//! strategies to shards. `era` distinguishes the timelines of a catalog. `durations` and `usage` add up what nodes
+//! count, and `safety` tells whether a node may be lost. `release` has the cluster version. `uuidv7` reads the times of
+//! uuids. `timeline` tells a cluster from the copies of its directories. `missing` has the value of an added column in
+//! older rows. `time_cover` sums up the times of changed rows. `series` has the columns by which segments are sorted.
 
-pub mod bytea;
-pub mod calendar;
 pub mod ids;
-pub mod time;
 pub mod time_cover;
-pub mod sqlstate;
 pub mod refusal;
 pub mod release;
-pub mod nan;
-pub mod numeric;
-pub mod packed;
-pub mod types;
-pub mod modifier;
 pub mod uuidv7;
 pub mod rows;
 pub mod missing;
@@ -59,7 +47,6 @@ pub mod leaf;
 pub mod labels;
 pub mod row_hash;
 pub mod slot;
-pub mod zone;
 pub mod durations;
 pub mod usage;
 pub mod safety;
@@ -77,6 +64,7 @@ pub mod wire {
 }
 
 pub use ids::*;
+pub use meridian_types::{bytea, calendar, modifier, nan, numeric, packed, sqlstate, time, types, zone};
 pub use refusal::Refusal;
 pub use time::{TimeRange, TimeUs};
 pub use types::SqlType;

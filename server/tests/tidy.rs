@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 /// Package directory, and the packages of ours that it may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
-    ("proto", &[]),
+    ("types", &[]),
+    ("proto", &["types"]),
     ("hyperfunctions", &["proto"]),
     ("fragment", &["proto", "hyperfunctions"]),
     ("client/derive", &[]),
@@ -138,7 +139,7 @@ const FUZZING: (&str, &[&str]) = ("fuzz", &["engine", "meta", "pgtypes"]);
 const IMPORTERS: &[(&str, &[&str])] = &[
     ("openraft", &["meta/src/raft"]),
     ("object_store", &["store"]),
-    ("jiff", &["proto/src/zone"]),
+    ("jiff", &["types/src/zone"]),
     ("pgwire", &["planner/src/gateway/pg"]),
     ("glommio", &["datanode/engine/src/disk", "datanode/engine/src/pace/"]),
 ];
@@ -206,7 +207,7 @@ const BOUND_CODE: &[(&str, &[&str])] = &[
 /// Width of comments, which rustfmt leaves as they are; that of code is in `rustfmt.toml`.
 const COLUMNS_MAX: usize = 120;
 
-const SQLSTATES: &str = "proto/src/sqlstate.rs";
+const SQLSTATES: &str = "types/src/sqlstate.rs";
 
 /// Places that spell SQLSTATEs out: the judge from outside.
 const BARE_SQLSTATES: &[&str] = &["jepsen"];

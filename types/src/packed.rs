@@ -10,8 +10,6 @@ pub mod range;
 pub mod multirange;
 pub mod zoned_time;
 
-use crate::release::ClusterVersion;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Packed {
     Inet,
@@ -72,12 +70,6 @@ impl Packed {
             Self::DateMultirange => Self::DateRange,
             _ => return None,
         })
-    }
-
-    /// The first cluster version whose nodes all know the type (R43).
-    #[must_use]
-    pub fn version(self) -> ClusterVersion {
-        if self as usize > Self::DateRange as usize { ClusterVersion::SECOND } else { ClusterVersion::NONE }
     }
 
     #[must_use]

@@ -26,7 +26,6 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 
 use crate::packed::Packed;
-use crate::release::ClusterVersion;
 
 /// A column's SQL type.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -88,6 +87,9 @@ pub const ARRAY_OID_BIT: u32 = 1 << 30;
 
 /// Key of the Arrow field metadata with the name of the SQL type, for Arrow types that several SQL types share.
 pub const SQL_TYPE_KEY: &str = "meridian.type";
+/// First OID that the catalog assigns. Those below belong to PostgreSQL's own objects.
+pub const FIRST_OID: u32 = 16_384;
+
 /// Precision and scale of columns that were declared `numeric` before [`crate::numeric`] existed. They keep their
 /// behaviour: a value that needs more digits is rejected, never rounded, and trailing zeros are not shown. No column
 /// can be declared with this precision, which distinguishes them from numeric(38,16). Their values are decimals of
@@ -364,12 +366,6 @@ impl SqlType {
     #[must_use]
     pub fn innermost(&self) -> &Self {
         if let Self::Array(element) = self { element.innermost() } else { self }
-    }
-
-    /// The first cluster version whose catalog can hold the type (R43).
-    #[must_use]
-    pub fn version(&self) -> ClusterVersion {
-        if let Self::Packed(packed) = self.innermost() { packed.version() } else { ClusterVersion::NONE }
     }
 
     /// The type of a range's bounds.

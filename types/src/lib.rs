@@ -1,0 +1,19 @@
+//! SQL's value types, independent of the catalog and of the messages between nodes. `types` and `modifier` describe
+//! a column's type. `numeric` and `packed` hold values as byte strings. `calendar`, `time` and `zone` have the
+//! arithmetic of times. `sqlstate` names the codes of errors.
+//!
+//! Modules in order; each uses only those above it.
+
+pub mod bytea;
+pub mod calendar;
+pub mod time;
+pub mod sqlstate;
+pub mod nan;
+pub mod numeric;
+pub mod packed;
+pub mod types;
+pub mod modifier;
+pub mod zone;
+
+pub use time::{TimeRange, TimeUs};
+pub use types::{FIRST_OID, SqlType};
