@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 const ARROWS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("proto", &["types"]),
-    ("hyperfunctions", &["proto"]),
+    ("builtins", &["types"]),
+    ("hyperfunctions", &["proto", "builtins"]),
     ("fragment", &["proto", "hyperfunctions"]),
     ("client/derive", &[]),
     ("cluster", &["proto"]),

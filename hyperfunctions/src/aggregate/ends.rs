@@ -13,9 +13,8 @@ use arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
 use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, EmitTo, GroupsAccumulator, Signature, Volatility};
+use meridian_builtins::failures::refusal;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, UNDEFINED_FUNCTION};
-
-use crate::failures::refusal;
 
 /// One of the two aggregates.
 #[derive(Debug, PartialEq, Eq, Hash)]

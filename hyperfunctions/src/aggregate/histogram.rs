@@ -10,12 +10,11 @@ use datafusion::common::{Result, ScalarValue, internal_err, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
+use meridian_builtins::failures::{no_such_function, refusal};
+use meridian_builtins::number::width_bucket::double_bucket;
+use meridian_builtins::string_budget::check_bytes;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
-
-use crate::failures::{no_such_function, refusal};
-use crate::number::width_bucket::double_bucket;
-use crate::string_budget::check_bytes;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Histogram {

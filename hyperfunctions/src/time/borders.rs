@@ -4,6 +4,8 @@
 use std::iter::successors;
 
 use datafusion::common::Result;
+use meridian_builtins::failures::refusal;
+use meridian_builtins::time::intervals::out_of_range;
 use meridian_proto::calendar::{date_of, month_days};
 use meridian_proto::continuous::Bucketing;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
@@ -11,8 +13,7 @@ use meridian_proto::time::{US_PER_DAY, bucket_start};
 use meridian_proto::zone::Zone;
 use meridian_proto::{SqlType, TimeUs};
 
-use crate::failures::refusal;
-use crate::time::bucket::{Buckets, Width, out_of_range};
+use crate::time::bucket::{Buckets, Width};
 
 /// Times with finite borders, about the years 50 to 9900. Borders must be written in SQL, and found in any zone.
 const TIMES_US: (i64, i64) = (-700_000 * US_PER_DAY, 2_900_000 * US_PER_DAY);

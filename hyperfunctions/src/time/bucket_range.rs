@@ -2,12 +2,13 @@
 
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::common::Result;
+use meridian_builtins::failures::refusal;
+use meridian_builtins::time::intervals::{add_interval, out_of_range};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{US_PER_DAY, bucket_start};
 use meridian_proto::zone::Zone;
 
-use crate::failures::refusal;
-use crate::time::bucket::{Buckets, Width, add_interval, out_of_range};
+use crate::time::bucket::{Buckets, Width};
 
 const WIDTH: &str = "invalid time_bucket_gapfill argument: bucket_width must be greater than 0";
 

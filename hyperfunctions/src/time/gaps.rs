@@ -9,9 +9,10 @@ use datafusion::common::{DataFusionError, Result, internal_err, plan_err};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_builtins::form::is_text;
+use meridian_builtins::number::numerics::UNLIMITED;
 
-use crate::number::numerics::UNLIMITED;
-use crate::time::time_bucket::{self, is_text};
+use crate::time::time_bucket;
 
 pub const GAPFILL: &str = "time_bucket_gapfill";
 pub const LOCF: &str = "locf";

@@ -5,12 +5,12 @@
 //! repeated lies after the bucket's first times. So all borders are found in local time, and converted afterwards.
 
 use datafusion::common::Result;
+use meridian_builtins::time::times::parse_zone;
 use meridian_proto::continuous::{Bucketing, TimeSet};
 use meridian_proto::zone::Zone;
 use meridian_proto::{SqlType, TimeRange, TimeUs};
 
 use crate::time::borders::Borders;
-use crate::time::times::parse_zone;
 
 const US_PER_SECOND: i64 = 1_000_000;
 /// Distance within which a clock change matters. None moves the clocks by more than a day.

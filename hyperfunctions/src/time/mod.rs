@@ -1,21 +1,12 @@
-//! Functions of dates, times and intervals, and buckets of time.
+//! Buckets of time, gap filling, and the times of UUIDs.
 //!
 //! Modules in order; each uses only those above it.
 
 pub(crate) mod bucket;
-pub(crate) mod ages;
 pub(crate) mod bucket_range;
 mod borders;
-pub(crate) mod dates;
-mod units;
-pub mod parts;
-pub(crate) mod make;
-pub mod modifiers;
-pub(crate) mod overlaps;
 pub(crate) mod time_bucket;
 pub mod gaps;
-pub mod times;
-pub(crate) mod truncate;
 pub(crate) mod grid;
 pub mod steps;
 mod uuids;
@@ -23,7 +14,9 @@ mod uuids;
 use std::sync::Arc;
 
 use datafusion::logical_expr::ScalarUDF;
+use meridian_builtins::time::{ages, dates, make, modifiers, overlaps, parts, times, truncate};
 
+/// All functions of times, PostgreSQL's included.
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     [
         ages::functions(),

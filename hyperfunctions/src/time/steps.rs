@@ -7,15 +7,15 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_builtins::number::arithmetic::decimal_to_double;
+use meridian_builtins::time::parts::{self, Unit};
+use meridian_builtins::time::{times, truncate};
 use meridian_proto::calendar::{date_of, days_of};
 use meridian_proto::time::{BUCKET_ORIGIN_US, US_PER_DAY, US_PER_SECOND, bucket_start};
 use meridian_proto::zone::Zone;
 
-use crate::number::arithmetic::decimal_to_double;
 use crate::time::bucket::Width;
-use crate::time::parts::{self, Unit};
 use crate::time::time_bucket::TimeBucket;
-use crate::time::{times, truncate};
 
 static KERNELS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
     let bucket = Arc::new(ScalarUDF::from(TimeBucket::default()));

@@ -18,12 +18,14 @@ use datafusion::logical_expr::sort_properties::{ExprProperties, SortProperties};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_builtins::failures::refusal;
+use meridian_builtins::form::is_text;
+use meridian_builtins::time::intervals::out_of_range;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{US_PER_DAY, bucket_start};
 use meridian_proto::zone::Zone;
 
-use crate::failures::refusal;
-use crate::time::bucket::{Buckets, Width, out_of_range};
+use crate::time::bucket::{Buckets, Width};
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 
@@ -103,10 +105,6 @@ fn scalars(args: &[ColumnarValue]) -> Option<Vec<ScalarValue>> {
         ColumnarValue::Array(_) => None,
     };
     args.iter().map(scalar).collect()
-}
-
-pub(crate) fn is_text(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::Utf8 | DataType::Utf8View | DataType::LargeUtf8 | DataType::Null)
 }
 
 fn is_interval(data_type: &DataType) -> bool {

@@ -7,11 +7,10 @@ use arrow::array::{Array, ArrayRef, AsArray, FixedSizeBinaryArray, Int32Array, T
 use arrow::datatypes::TimestampMicrosecondType;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_builtins::failures::refusal;
+use meridian_builtins::form::Kind::{Integer, Timestamptz, Uuid};
+use meridian_builtins::form::{self, Form, all_valid};
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
-
-use crate::failures::refusal;
-use crate::form::Kind::{Integer, Timestamptz, Uuid};
-use crate::form::{self, Form, all_valid};
 
 /// Positions of the fields' lowest bits.
 const MILLISECONDS_AT: u32 = 80;

@@ -7,6 +7,9 @@ use arrow::compute::cast;
 use arrow::datatypes::{ArrowPrimitiveType, DataType, Float64Type, Int64Type, TimestampMicrosecondType};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::ScalarUDF;
+use meridian_builtins::failures::refusal;
+use meridian_builtins::form::Kind::{self, BigInt, Bytes, Double, Text, Timestamptz};
+use meridian_builtins::form::{self, Form, all_valid};
 use meridian_proto::sqlstate::{
     INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE,
     OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -19,9 +22,6 @@ use super::smoothing::smoothed;
 use super::summary::Summary::{self, Candle, Counter, Digest, Distinct, Pairs, Points, Sketch, Statistics, Weighted};
 use super::summary::TOOLKIT_TEXT;
 use super::{candle, statistics};
-use crate::failures::refusal;
-use crate::form::Kind::{self, BigInt, Bytes, Double, Text, Timestamptz};
-use crate::form::{self, Form, all_valid};
 
 /// Accessors whose names aggregates have, too. A planner that knows the argument's type calls them by these names.
 pub const STATS_SUM: &str = "stats_sum";

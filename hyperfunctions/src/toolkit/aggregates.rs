@@ -8,13 +8,13 @@ use datafusion::common::{Result, ScalarValue, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
+use meridian_builtins::failures::no_such_function;
+use meridian_builtins::form::Kind::{self, Any, BigInt, Bytes, Double, Interval, Text, Timestamptz};
+use meridian_builtins::number::numerics::UNLIMITED;
 
 use super::makers::SummaryKind;
 use super::states::Timeline;
 use super::summary::Summary;
-use crate::failures::no_such_function;
-use crate::form::Kind::{self, Any, BigInt, Bytes, Double, Interval, Text, Timestamptz};
-use crate::number::numerics::UNLIMITED;
 
 /// The arguments of each form of an aggregate.
 type Forms = &'static [&'static [Kind]];

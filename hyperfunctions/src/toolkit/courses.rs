@@ -2,12 +2,12 @@
 //! summary.
 
 use datafusion::common::Result;
+use meridian_builtins::failures::refusal;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
 
 use super::points::{Bounds, Point, US_PER_SECOND};
 use super::statistics::{Pairs, Statistics};
-use crate::failures::refusal;
 
 /// The time from which a trend counts its seconds: the year 2000, as in the toolkit.
 pub(super) const TREND_ORIGIN: Point = Point { time: 946_684_800_000_000, value: 0.0 };

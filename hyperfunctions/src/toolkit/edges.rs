@@ -7,15 +7,15 @@ use arrow::array::{Array, ArrayRef, AsArray, BinaryArray};
 use arrow::datatypes::Float64Type;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_builtins::failures::refusal;
+use meridian_builtins::form::Kind::{Bytes, Double, Interval, Text, Timestamptz};
+use meridian_builtins::form::{self, Form};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
 use super::courses::{Counter, Weighted};
 use super::points::{Bounds, Point};
 use super::reading::{each, option, rows, span_at, summary_at};
 use super::summary::Summary;
-use crate::failures::refusal;
-use crate::form::Kind::{Bytes, Double, Interval, Text, Timestamptz};
-use crate::form::{self, Form};
 
 /// The forms without and with a time zone after the arguments.
 macro_rules! interpolating {

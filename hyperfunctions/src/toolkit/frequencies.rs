@@ -4,10 +4,9 @@
 use std::cmp::Reverse;
 
 use datafusion::common::Result;
+use meridian_builtins::failures::refusal;
 use meridian_proto::sqlstate::{DATA_EXCEPTION, INVALID_PARAMETER_VALUE};
 use prost::Message;
-
-use crate::failures::refusal;
 
 pub(super) const SKEW_DEFAULT: f64 = 1.1;
 /// Most counters of one summary.

@@ -1,10 +1,9 @@
 //! `heartbeat_agg`: the times at which something was alive. Each heartbeat proves that for a fixed length of time.
 
 use datafusion::common::Result;
+use meridian_builtins::failures::refusal;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
-
-use crate::failures::refusal;
 
 /// From the start to before the end.
 #[derive(Clone, Copy, PartialEq, Message)]

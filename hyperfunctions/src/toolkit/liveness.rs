@@ -6,12 +6,12 @@ use arrow::array::{Array, ArrayRef, BinaryArray, BooleanArray, TimestampMicrosec
 use arrow::datatypes::{Int64Type, IntervalMonthDayNanoType, TimestampMicrosecondType};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_builtins::form::Kind::{BigInt, Bool, Bytes, Interval, Text, Timestamptz, Timestamptzs};
+use meridian_builtins::form::{self, Form};
 
 use super::heartbeats::{HeartbeatSummary, LiveRange};
 use super::reading::{each, interval_of, lists, rows, span_at, summary_at, time_at, typed};
 use super::summary::Summary;
-use crate::form::Kind::{BigInt, Bool, Bytes, Interval, Text, Timestamptz, Timestamptzs};
-use crate::form::{self, Form};
 
 /// A last text is the time zone.
 static ACCESSORS: &[(&str, &[Form])] = &[

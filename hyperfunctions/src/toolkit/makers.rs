@@ -8,6 +8,10 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Float64Type, Int64Type, TimestampMicrosecondType};
 use datafusion::common::{Result, internal_err};
+use meridian_builtins::failures::refusal;
+use meridian_builtins::form::{all_valid, texts_of};
+use meridian_builtins::number::arithmetic::doubles;
+use meridian_builtins::number::numerics::UNLIMITED;
 use meridian_proto::row_hash::value_hashes;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
@@ -26,10 +30,6 @@ use super::states::{Period, Timeline};
 use super::statistics::{Pairs, Statistics};
 use super::summary::Summary;
 use super::timelines::state_in;
-use crate::failures::refusal;
-use crate::form::{all_valid, texts_of};
-use crate::number::arithmetic::doubles;
-use crate::number::numerics::UNLIMITED;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum SummaryKind {

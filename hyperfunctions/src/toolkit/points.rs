@@ -1,11 +1,10 @@
 //! Points in time. Summaries that depend on their order keep all points of a group, and sort them at the end.
 
 use datafusion::common::Result;
+use meridian_builtins::failures::refusal;
 use meridian_proto::packed::range::{self, Bound, Range, Side};
 use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE};
 use prost::Message;
-
-use crate::failures::refusal;
 
 pub(super) const US_PER_SECOND: f64 = 1e6;
 pub(super) const LTTB_POINTS_MIN: u64 = 3;

@@ -7,13 +7,13 @@ use arrow::array::{ArrayRef, AsArray, ListBuilder, StringBuilder};
 use arrow::datatypes::{ArrowPrimitiveType, Float64Type, Int64Type, TimestampMicrosecondType};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_builtins::form::Kind::{BigInt, BigInts, Bytes, Double, Doubles, Text, Texts, Timestamptzs};
+use meridian_builtins::form::{self, Form, texts_of};
 
 use super::extremes::{ExtremeValues, ValueType, float_of};
 use super::frequencies::{FrequencySketch, ValueCount};
 use super::reading::{each, lists, rows, typed};
 use super::summary::Summary;
-use crate::form::Kind::{BigInt, BigInts, Bytes, Double, Doubles, Text, Texts, Timestamptzs};
-use crate::form::{self, Form, texts_of};
 
 static ACCESSORS: &[(&str, &[Form])] = &[
     ("extreme_floats", &[Form::new(&[Bytes], Doubles, |of| values::<Float64Type>(of, ValueType::Float, float_of))]),

@@ -6,16 +6,16 @@ use arrow::array::{Array, ArrayRef, AsArray, ListArray, PrimitiveArray};
 use arrow::compute::cast;
 use arrow::datatypes::{ArrowPrimitiveType, IntervalMonthDayNano, IntervalMonthDayNanoType, TimestampMicrosecondType};
 use datafusion::common::Result;
+use meridian_builtins::failures::refusal;
+use meridian_builtins::form::{Kind, all_valid, texts_of};
+use meridian_builtins::time::intervals::{add_interval_in, out_of_range};
+use meridian_builtins::time::times::parse_zone;
 use meridian_proto::nan::OneNan;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::zone::Zone;
 
 use super::summary::Summary;
-use crate::failures::refusal;
-use crate::form::{Kind, all_valid, texts_of};
-use crate::time::bucket::{add_interval_in, out_of_range};
-use crate::time::times::parse_zone;
 
 /// Reads the summaries in the column at `place`. A row with any NULL, or a summary of only NULLs, gives NULL.
 pub(super) fn each<T: ArrowPrimitiveType>(

@@ -5,10 +5,9 @@
 use std::collections::BTreeMap;
 
 use datafusion::common::Result;
+use meridian_builtins::failures::refusal;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
-
-use crate::failures::refusal;
 
 /// Number of buckets of a sketch, as TimescaleDB's toolkit has it.
 pub(super) const BUCKETS_DEFAULT: u64 = 200;

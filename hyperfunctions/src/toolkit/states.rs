@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use datafusion::common::Result;
+use meridian_builtins::failures::refusal;
 use meridian_proto::sqlstate::{DATA_EXCEPTION, INVALID_PARAMETER_VALUE};
 use prost::Message;
-
-use crate::failures::refusal;
 
 /// At least one period. A period lasts until the next one starts, and the last one until the last row.
 #[derive(Clone, PartialEq, Message)]

@@ -3,9 +3,8 @@
 //! 2008).
 
 use datafusion::common::Result;
+use meridian_builtins::aggregate::deviations::Moments;
 use prost::Message;
-
-use crate::aggregate::deviations::Moments;
 
 /// The moments of some values. The default is that of only NULLs.
 #[derive(Clone, Copy, PartialEq, Message)]

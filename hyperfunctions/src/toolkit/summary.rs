@@ -1,6 +1,7 @@
 //! The kinds of summaries, and their bytes. Users store them: a field may be added, but never change its meaning.
 
 use datafusion::common::{DataFusionError, Result};
+use meridian_builtins::failures::refusal;
 use meridian_proto::sqlstate::{
     DATA_EXCEPTION, INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE, UNDEFINED_FUNCTION,
 };
@@ -17,7 +18,6 @@ use super::points::{Bounds, Point, Points};
 use super::sketch::Sketch;
 use super::states::Timeline;
 use super::statistics::{Pairs, Statistics};
-use crate::failures::refusal;
 
 /// The start of a summary as TimescaleDB's toolkit writes it. No message of ours has such a first tag.
 pub(super) const TOOLKIT_TEXT: &[u8] = b"(version:1,";

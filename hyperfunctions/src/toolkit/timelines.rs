@@ -8,12 +8,12 @@ use arrow::array::{
 use arrow::datatypes::{ArrowPrimitiveType, Int64Type, IntervalMonthDayNanoType, TimestampMicrosecondType};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_builtins::form::Kind::{self, BigInt, Bytes, Interval, Text, Timestamptz};
+use meridian_builtins::form::{self, Form, all_valid, texts_of};
 
 use super::reading::{self, each, interval_of, rows, span_at, summary_at, time_at, typed};
 use super::states::{Period, State, Timeline};
 use super::summary::Summary;
-use crate::form::Kind::{self, BigInt, Bytes, Interval, Text, Timestamptz};
-use crate::form::{self, Form, all_valid, texts_of};
 
 /// A last text is the time zone.
 static ACCESSORS: &[(&str, &[Form])] = &[

@@ -1,0 +1,115 @@
+//! Averages of integers and of numerics with a scale. DataFusion collects sums and counts. The quotient is calculated
+//! here, with PostgreSQL's digits.
+
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
+use arrow::datatypes::UInt64Type;
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
+use meridian_types::numeric::Numeric;
+
+use crate::number::numerics::{Numbers, collect, refused};
+
+/// Averages from the states of DataFusion's aggregate: counts and sums.
+fn averages(state: &[ArrayRef]) -> Result<ArrayRef> {
+    let [counts, sums] = state else { return internal_err!("an average of {} states", state.len()) };
+    let (counts, numbers) = (counts.as_primitive::<UInt64Type>(), Numbers::of(sums)?);
+    collect((0..sums.len()).map(|row| {
+        let count = if counts.is_valid(row) { counts.value(row) } else { 0 };
+        if count == 0 || sums.is_null(row) {
+            return Ok(None);
+        }
+        numbers.value(row)?.divided_by(&Numeric::of_integer(count.into())).map(Some).map_err(refused)
+    }))
+}
+
+/// The average of all rows.
+#[derive(Debug)]
+pub(crate) struct Divided(pub Box<dyn Accumulator>);
+
+impl Accumulator for Divided {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.0.update_batch(values)
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let state = self.0.state()?;
+        let state: Vec<ArrayRef> = state.iter().map(ScalarValue::to_array).collect::<Result<_>>()?;
+        ScalarValue::try_from_array(&averages(&state)?, 0)
+    }
+
+    fn size(&self) -> usize {
+        self.0.size()
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        self.0.state()
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        self.0.merge_batch(states)
+    }
+
+    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.0.retract_batch(values)
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        self.0.supports_retract_batch()
+    }
+}
+
+/// Averages of groups.
+pub(crate) struct DividedGroups(pub Box<dyn GroupsAccumulator>);
+
+impl GroupsAccumulator for DividedGroups {
+    fn update_batch(
+        &mut self,
+        values: &[ArrayRef],
+        group_indices: &[usize],
+        filter: Option<&BooleanArray>,
+        total_num_groups: usize,
+    ) -> Result<()> {
+        self.0.update_batch(values, group_indices, filter, total_num_groups)
+    }
+
+    fn evaluate(&mut self, emit_to: EmitTo) -> Result<ArrayRef> {
+        let state = self.0.state(emit_to)?;
+        averages(&state)
+    }
+
+    fn state(&mut self, emit_to: EmitTo) -> Result<Vec<ArrayRef>> {
+        self.0.state(emit_to)
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef], group_indices: &[usize], total_num_groups: usize) -> Result<()> {
+        self.0.merge_batch(states, group_indices, total_num_groups)
+    }
+
+    fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
+        self.0.convert_to_state(values, filter)
+    }
+
+    fn size(&self) -> usize {
+        self.0.size()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow::array::{Decimal128Array, UInt64Array};
+
+    use super::*;
+
+    #[test]
+    fn averages_have_postgresqls_digits() {
+        let sums = Decimal128Array::from(vec![Some(80), Some(-80), Some(1000), None]).with_precision_and_scale(38, 1);
+        let state: [ArrayRef; 2] = [Arc::new(UInt64Array::from(vec![3, 3, 8, 0])), Arc::new(sums.unwrap())];
+        let averages = averages(&state).unwrap();
+        let numbers = Numbers::of(&averages).unwrap();
+        let shown = [0, 1, 2].map(|row| numbers.value(row).unwrap().to_string());
+        assert_eq!(shown, ["2.6666666666666667", "-2.6666666666666667", "12.5000000000000000"]);
+        assert!(averages.is_null(3));
+    }
+}

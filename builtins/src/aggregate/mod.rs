@@ -1,0 +1,36 @@
+//! PostgreSQL's aggregates.
+//!
+//! Modules in order; each uses only those above it.
+
+pub(crate) mod averages;
+pub mod decimal_sums;
+pub mod deviations;
+pub(crate) mod numeric_sums;
+pub(crate) mod distinct_sums;
+mod interval_extremes;
+pub(crate) mod extremes;
+mod float_sums;
+pub(crate) mod gathered;
+pub(crate) mod interval_sums;
+pub mod moving;
+pub mod ordered_sets;
+pub(crate) mod wide_sums;
+pub(crate) mod sums;
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::AggregateUDF;
+
+/// The aggregates without `WITHIN GROUP`. [`ordered_sets`] has the others.
+pub fn functions() -> Vec<Arc<AggregateUDF>> {
+    let mut functions = vec![
+        Arc::new(AggregateUDF::from(extremes::Max::default())),
+        Arc::new(AggregateUDF::from(extremes::Min::default())),
+        Arc::new(AggregateUDF::from(sums::Sum::default())),
+        Arc::new(AggregateUDF::from(sums::Avg::default())),
+        Arc::new(AggregateUDF::from(gathered::ArrayAgg::default())),
+    ];
+    functions.extend(decimal_sums::functions());
+    functions.extend(deviations::functions());
+    functions
+}

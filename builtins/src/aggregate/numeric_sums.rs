@@ -1,0 +1,324 @@
+//! Exact sums and averages of numerics without limits, with PostgreSQL's number of digits.
+
+use std::collections::BTreeMap;
+use std::mem::size_of_val;
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, UInt64Array};
+use arrow::compute::nullif;
+use arrow::datatypes::UInt64Type;
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
+use meridian_types::numeric::{Numeric, decode_small, encode, round};
+
+use crate::number::numerics::{Numbers, collect, refused};
+
+/// The sum of all rows. NaN and infinities are only counted, so that they can be removed again from the frame of a
+/// window.
+#[derive(Clone, Debug)]
+pub(crate) struct NumericSum {
+    finite: Numeric,
+    /// Number of values that are not NULL.
+    count: u64,
+    nans: u64,
+    infinities: u64,
+    negative_infinities: u64,
+    is_average: bool,
+}
+
+impl NumericSum {
+    pub(crate) fn new(is_average: bool) -> Self {
+        let finite = Numeric::of_integer(0);
+        Self { finite, count: 0, nans: 0, infinities: 0, negative_infinities: 0, is_average }
+    }
+
+    fn add(&mut self, value: &Numeric) -> Result<()> {
+        match value {
+            Numeric::NaN => self.nans += 1,
+            Numeric::Infinity => self.infinities += 1,
+            Numeric::NegInfinity => self.negative_infinities += 1,
+            Numeric::Finite(_) => self.finite = self.finite.plus(value).map_err(refused)?,
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, value: &Numeric) -> Result<()> {
+        match value {
+            Numeric::NaN => self.nans -= 1,
+            Numeric::Infinity => self.infinities -= 1,
+            Numeric::NegInfinity => self.negative_infinities -= 1,
+            Numeric::Finite(_) => self.finite = self.finite.minus(value).map_err(refused)?,
+        }
+        Ok(())
+    }
+
+    fn sum(&self) -> Numeric {
+        match (self.nans, self.infinities, self.negative_infinities) {
+            (0, 0, 0) => self.finite.clone(),
+            (0, _, 0) => Numeric::Infinity,
+            (0, 0, _) => Numeric::NegInfinity,
+            _ => Numeric::NaN,
+        }
+    }
+
+    /// The sum or average; `None` if there are no values.
+    fn result(&self) -> Result<Option<Numeric>> {
+        if self.count == 0 {
+            return Ok(None);
+        }
+        if !self.is_average {
+            return Ok(Some(self.sum()));
+        }
+        self.sum().divided_by(&Numeric::of_integer(self.count.into())).map(Some).map_err(refused)
+    }
+
+    fn each(&mut self, values: &ArrayRef, change: fn(&mut Self, &Numeric) -> Result<()>) -> Result<()> {
+        let numbers = Numbers::of(values)?;
+        (0..values.len()).filter(|row| values.is_valid(*row)).try_for_each(|row| change(self, &numbers.value(row)?))
+    }
+}
+
+pub(crate) fn scalar(value: Option<&Numeric>) -> ScalarValue {
+    ScalarValue::LargeBinary(value.map(|value| {
+        let mut bytes = Vec::new();
+        encode(value, &mut bytes);
+        bytes
+    }))
+}
+
+impl Accumulator for NumericSum {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.count += (values[0].len() - values[0].null_count()) as u64;
+        let Some(strings) = values[0].as_binary_opt::<i64>() else { return self.each(&values[0], Self::add) };
+        let numbers = Numbers::Unlimited(strings);
+        // Numbers of few digits are added up as integers, one sum for each scale.
+        let mut sums = [None::<i128>; 24];
+        for row in (0..strings.len()).filter(|row| strings.is_valid(*row)) {
+            match decode_small(strings.value(row))
+                .and_then(|(digits, scale)| Some((digits, sums.get_mut(scale as usize)?)))
+            {
+                Some((digits, sum)) => *sum.get_or_insert(0) += i128::from(digits),
+                None => self.add(&numbers.value(row)?)?,
+            }
+        }
+        (0..)
+            .zip(sums)
+            .filter_map(|(scale, sum)| Some(Numeric::of_decimal(sum?, scale)))
+            .try_for_each(|sum| self.add(&sum))
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        Ok(scalar(self.result()?.as_ref()))
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self)
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        let sum = (self.count > 0).then(|| self.sum());
+        Ok(vec![ScalarValue::UInt64(Some(self.count)), scalar(sum.as_ref())])
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        self.count += states[0].as_primitive::<UInt64Type>().iter().flatten().sum::<u64>();
+        self.each(&states[1], Self::add)
+    }
+
+    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.count -= (values[0].len() - values[0].null_count()) as u64;
+        self.each(&values[0], Self::remove)
+    }
+}
+
+/// The sum of the rows in the frame of a window. Its scale is the greatest scale in the current frame, so scales of
+/// removed rows must not count.
+#[derive(Debug)]
+pub(crate) struct SlidingSum {
+    sum: NumericSum,
+    /// Number of values with each scale.
+    scales: BTreeMap<u32, u64>,
+}
+
+impl SlidingSum {
+    pub(crate) fn new(is_average: bool) -> Self {
+        Self { sum: NumericSum::new(is_average), scales: BTreeMap::new() }
+    }
+
+    fn each_scale(&mut self, values: &ArrayRef, change: fn(&mut BTreeMap<u32, u64>, u32)) -> Result<()> {
+        let numbers = Numbers::of(values)?;
+        for row in (0..values.len()).filter(|row| values.is_valid(*row)) {
+            if let Numeric::Finite(value) = numbers.value(row)? {
+                change(&mut self.scales, value.scale);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Accumulator for SlidingSum {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.each_scale(&values[0], |scales, scale| *scales.entry(scale).or_default() += 1)?;
+        self.sum.update_batch(values)
+    }
+
+    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.each_scale(&values[0], |scales, scale| {
+            if let Some(count) = scales.get_mut(&scale) {
+                *count -= 1;
+            }
+            scales.retain(|_, count| *count > 0);
+        })?;
+        self.sum.retract_batch(values)
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        true
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let scale = self.scales.last_key_value().map_or(0, |(scale, _)| *scale);
+        self.sum.finite = round(&self.sum.finite, scale.into()).map_err(refused)?;
+        self.sum.evaluate()
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        internal_err!("a window has no partial states")
+    }
+
+    fn merge_batch(&mut self, _states: &[ArrayRef]) -> Result<()> {
+        internal_err!("a window has no partial states")
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self) + self.scales.len() * size_of::<(u32, u64)>()
+    }
+}
+
+/// Sums of groups.
+pub(crate) struct NumericSums {
+    sums: Vec<NumericSum>,
+    none: NumericSum,
+}
+
+impl NumericSums {
+    pub(crate) fn new(is_average: bool) -> Self {
+        Self { sums: Vec::new(), none: NumericSum::new(is_average) }
+    }
+}
+
+impl GroupsAccumulator for NumericSums {
+    fn update_batch(
+        &mut self,
+        values: &[ArrayRef],
+        group_indices: &[usize],
+        filter: Option<&BooleanArray>,
+        total_num_groups: usize,
+    ) -> Result<()> {
+        self.sums.resize(total_num_groups, self.none.clone());
+        let numbers = Numbers::of(&values[0])?;
+        for (row, group) in group_indices.iter().enumerate() {
+            if is_counted(&values[0], filter, row) {
+                let sum = &mut self.sums[*group];
+                sum.count += 1;
+                sum.add(&numbers.value(row)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef], group_indices: &[usize], total_num_groups: usize) -> Result<()> {
+        self.sums.resize(total_num_groups, self.none.clone());
+        let [counts, sums] = states else { return internal_err!("a sum of {} states", states.len()) };
+        let (counts, numbers) = (counts.as_primitive::<UInt64Type>(), Numbers::of(sums)?);
+        for (row, group) in group_indices.iter().enumerate().filter(|(row, _)| sums.is_valid(*row)) {
+            let sum = &mut self.sums[*group];
+            sum.count += counts.value(row);
+            sum.add(&numbers.value(row)?)?;
+        }
+        Ok(())
+    }
+
+    fn evaluate(&mut self, emit_to: EmitTo) -> Result<ArrayRef> {
+        collect(emit_to.take_needed(&mut self.sums).iter().map(NumericSum::result))
+    }
+
+    fn state(&mut self, emit_to: EmitTo) -> Result<Vec<ArrayRef>> {
+        let sums = emit_to.take_needed(&mut self.sums);
+        let counts = UInt64Array::from_iter_values(sums.iter().map(|sum| sum.count));
+        Ok(vec![Arc::new(counts), collect(sums.iter().map(|sum| Ok((sum.count > 0).then(|| sum.sum()))))?])
+    }
+
+    fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
+        let rows = 0..values[0].len();
+        let is_missing: BooleanArray = rows.map(|row| Some(!is_counted(&values[0], filter, row))).collect();
+        let counts = UInt64Array::from_iter_values(is_missing.values().iter().map(|missing| u64::from(!missing)));
+        Ok(vec![Arc::new(counts), nullif(&values[0], &is_missing)?])
+    }
+
+    fn size(&self) -> usize {
+        self.sums.capacity() * size_of::<NumericSum>()
+    }
+}
+
+/// Whether the value of a row counts for a sum.
+fn is_counted(values: &ArrayRef, filter: Option<&BooleanArray>, row: usize) -> bool {
+    values.is_valid(row) && filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn column(values: &[Numeric]) -> Vec<ArrayRef> {
+        let rows = values.iter().map(|value| Ok(Some(value.clone()))).collect::<Vec<_>>();
+        vec![crate::number::numerics::collect(rows.into_iter()).unwrap()]
+    }
+
+    #[test]
+    fn special_values_can_be_retracted() {
+        let mut sum = NumericSum::new(false);
+        assert!(sum.evaluate().unwrap().is_null());
+        sum.update_batch(&column(&[Numeric::of_decimal(15, 1), Numeric::Infinity])).unwrap();
+        assert_eq!(sum.evaluate().unwrap(), scalar(Some(&Numeric::Infinity)));
+        sum.update_batch(&column(&[Numeric::NegInfinity])).unwrap();
+        assert_eq!(sum.evaluate().unwrap(), scalar(Some(&Numeric::NaN)));
+        sum.retract_batch(&column(&[Numeric::NegInfinity, Numeric::Infinity])).unwrap();
+        assert_eq!(sum.evaluate().unwrap(), scalar(Some(&Numeric::of_decimal(15, 1))));
+    }
+
+    #[test]
+    fn retracting_a_value_restores_the_scale() {
+        let mut sum = SlidingSum::new(false);
+        sum.update_batch(&column(&[Numeric::of_decimal(1234, 3), Numeric::of_decimal(15, 1)])).unwrap();
+        sum.retract_batch(&column(&[Numeric::of_decimal(1234, 3)])).unwrap();
+        assert_eq!(sum.evaluate().unwrap(), scalar(Some(&Numeric::of_decimal(15, 1))));
+    }
+
+    #[test]
+    fn groups_are_summed_up_in_parts() {
+        let values = column(&[Numeric::of_integer(1), Numeric::of_integer(2), Numeric::of_integer(4), Numeric::NaN]);
+        let filter = BooleanArray::from(vec![true, true, true, false]);
+        let mut part = NumericSums::new(true);
+        part.update_batch(&values, &[0, 1, 0, 1], Some(&filter), 3).unwrap();
+        let (states, rows) = (part.state(EmitTo::All).unwrap(), part.convert_to_state(&values, Some(&filter)).unwrap());
+        let mut whole = NumericSums::new(true);
+        whole.merge_batch(&states, &[0, 1, 2], 3).unwrap();
+        whole.merge_batch(&rows, &[0, 0, 1, 2], 3).unwrap();
+        let averages = whole.evaluate(EmitTo::All).unwrap();
+        let numbers = Numbers::of(&averages).unwrap();
+        let shown = [0, 1].map(|row| numbers.value(row).unwrap().to_string());
+        assert_eq!((shown, averages.is_null(2)), (["2.0000000000000000".into(), "3.0000000000000000".into()], true));
+    }
+
+    #[test]
+    fn partial_averages_are_merged() {
+        let (mut part, mut whole) = (NumericSum::new(true), NumericSum::new(true));
+        part.update_batch(&column(&[Numeric::of_integer(1), Numeric::of_integer(1)])).unwrap();
+        let states: Vec<ArrayRef> = part.state().unwrap().iter().map(|state| state.to_array().unwrap()).collect();
+        whole.update_batch(&column(&[Numeric::of_integer(3)])).unwrap();
+        whole.merge_batch(&states).unwrap();
+        let ScalarValue::LargeBinary(Some(bytes)) = whole.evaluate().unwrap() else { panic!("no average") };
+        assert_eq!(meridian_types::numeric::decode(&bytes).unwrap().to_string(), "1.6666666666666667");
+    }
+}

@@ -1,0 +1,461 @@
+//! Elements of arrays and their positions: subscripts and slices, `@>` and `&&`, `array_position`, `array_positions`,
+//! `array_remove`, `array_replace`, `trim_array` and `generate_subscripts`. Arrays have one dimension and begin at 1. A
+//! subscript outside of an array gives NULL.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, DynComparator, Int32Array, Int32Builder, ListArray, ListBuilder,
+    UInt32Array, make_comparator,
+};
+use arrow::buffer::OffsetBuffer;
+use arrow::compute::{SortOptions, cast, interleave, take};
+use arrow::datatypes::{DataType, Field, FieldRef, Int32Type, Int64Type};
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
+use datafusion::logical_expr::{
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+};
+use meridian_types::SqlType;
+use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, NULL_VALUE_NOT_ALLOWED};
+
+use crate::array::arrays::shapes;
+use crate::failures::{no_such_function, refusal};
+use crate::number::numerics::{UNLIMITED, keys};
+use crate::properties::Properties;
+use crate::string_budget::column_of;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Kind {
+    /// `array_subscript(array, n)` is `array[n]`.
+    Subscript,
+    /// `array_range(array, from, to)` is `array[from:to]`.
+    Range,
+    /// `array_contains(array, array)` is `@>`.
+    Contains,
+    /// `array_overlaps(array, array)` is `&&`.
+    Overlaps,
+    Position,
+    Positions,
+    Remove,
+    Replace,
+    Trim,
+    /// `array_places(array)` numbers the elements.
+    Places,
+    /// `array_subscripts(array, dimension)`, which `generate_subscripts` turns into rows.
+    Subscripts,
+}
+
+impl Kind {
+    const ALL: [Self; 11] = [
+        Self::Subscript,
+        Self::Range,
+        Self::Contains,
+        Self::Overlaps,
+        Self::Position,
+        Self::Positions,
+        Self::Remove,
+        Self::Replace,
+        Self::Trim,
+        Self::Places,
+        Self::Subscripts,
+    ];
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct PartFunction {
+    kind: Kind,
+    signature: Signature,
+}
+
+pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
+    let function = |kind| {
+        let signature = Signature::user_defined(Volatility::Immutable);
+        Arc::new(ScalarUDF::from(PartFunction { kind, signature }))
+    };
+    Kind::ALL.into_iter().map(function).collect()
+}
+
+fn list_of(element: DataType) -> DataType {
+    DataType::List(Arc::new(Field::new("item", element, true)))
+}
+
+/// The common type for comparing the elements with a separate value.
+fn common_type(element: &DataType, value: &DataType) -> Option<DataType> {
+    // A literal without a type takes the type of the elements.
+    if element == value || value.is_null() || (value.is_string() && !element.is_string()) {
+        return Some(element.clone());
+    }
+    if element.is_null() { Some(value.clone()) } else { comparison_coercion(element, value) }
+}
+
+impl Properties for PartFunction {
+    fn is_total(&self) -> bool {
+        matches!(
+            self.kind,
+            Kind::Contains
+                | Kind::Overlaps
+                | Kind::Positions
+                | Kind::Range
+                | Kind::Remove
+                | Kind::Replace
+                | Kind::Subscript
+        )
+    }
+}
+
+impl ScalarUDFImpl for PartFunction {
+    fn name(&self) -> &str {
+        match self.kind {
+            Kind::Subscript => "array_subscript",
+            Kind::Range => "array_range",
+            Kind::Contains => "array_contains",
+            Kind::Overlaps => "array_overlaps",
+            Kind::Position => "array_position",
+            Kind::Positions => "array_positions",
+            Kind::Remove => "array_remove",
+            Kind::Replace => "array_replace",
+            Kind::Trim => "trim_array",
+            Kind::Places => "array_places",
+            Kind::Subscripts => "array_subscripts",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
+        if let Some(coerced) = coerce(self.kind, types) {
+            return Ok(coerced);
+        }
+        Err(no_such_function(self.name(), types))
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        Ok(match (self.kind, types) {
+            (Kind::Subscript, [DataType::List(item), ..]) => item.data_type().clone(),
+            (Kind::Contains | Kind::Overlaps, _) => DataType::Boolean,
+            (Kind::Position, _) => DataType::Int32,
+            (Kind::Positions | Kind::Subscripts, _) => list_of(DataType::Int32),
+            (Kind::Places, _) => list_of(DataType::Int64),
+            (_, [list, ..]) => list.clone(),
+            _ => return internal_err!("{} has no input", self.name()),
+        })
+    }
+
+    /// Keeps the SQL type of the array for its elements and parts.
+    fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
+        let types: Vec<_> = args.arg_fields.iter().map(|field| field.data_type().clone()).collect();
+        let field = Field::new(self.name(), self.return_type(&types)?, true);
+        let Some(array) = args.arg_fields.first() else { return Ok(Arc::new(field)) };
+        Ok(Arc::new(match (self.kind, SqlType::of_field(array)) {
+            (Kind::Subscript, Some(SqlType::Array(element))) if element.arrow() == *field.data_type() => {
+                element.field(self.name(), true)
+            }
+            (Kind::Range | Kind::Remove | Kind::Replace | Kind::Trim, _) => {
+                field.with_metadata(array.metadata().clone())
+            }
+            _ => field,
+        }))
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let rows = if whole { 1 } else { args.number_rows };
+        let columns = args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?;
+        let result = run(self.kind, &columns)?;
+        if whole {
+            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
+        }
+        Ok(ColumnarValue::Array(result))
+    }
+}
+
+/// Splits off the keys by which the first two arguments are compared. They are the last two, if there are any.
+fn without_keys<T>(kind: Kind, arguments: &[T]) -> (&[T], Option<&[T; 2]>) {
+    let own_max = if matches!(kind, Kind::Position | Kind::Range | Kind::Replace) { 3 } else { 2 };
+    let split = arguments.split_last_chunk().filter(|_| arguments.len() > own_max);
+    split.map_or((arguments, None), |(own, keys)| (own, Some(keys)))
+}
+
+fn coerce(kind: Kind, types: &[DataType]) -> Option<Vec<DataType>> {
+    if let (own, Some(keys)) = without_keys(kind, types) {
+        return Some([coerce(kind, own)?, keys.to_vec()].concat());
+    }
+    let DataType::List(item) = types.first()? else { return None };
+    let is_integer = |data_type: &DataType| data_type.is_integer() || data_type.is_null();
+    let list = || types[0].clone();
+    match (kind, &types[1..]) {
+        (Kind::Subscript, [place]) if is_integer(place) => Some(vec![list(), DataType::Int64]),
+        (Kind::Trim | Kind::Subscripts, [count]) if is_integer(count) => Some(vec![list(), DataType::Int64]),
+        (Kind::Places, []) => Some(vec![list()]),
+        (Kind::Range, [from, to]) if is_integer(from) && is_integer(to) => {
+            Some(vec![list(), DataType::Int64, DataType::Int64])
+        }
+        (Kind::Contains | Kind::Overlaps, [other]) => {
+            let element = match other {
+                DataType::List(other) => common_type(item.data_type(), other.data_type())?,
+                other if other.is_string() || other.is_null() => item.data_type().clone(),
+                _ => return None,
+            };
+            Some(vec![list_of(element); 2])
+        }
+        (Kind::Position | Kind::Positions | Kind::Remove | Kind::Replace, [value, rest @ ..]) => {
+            let element = common_type(item.data_type(), value)?;
+            let mut coerced = vec![list_of(element.clone()), element.clone()];
+            match (kind, rest) {
+                (Kind::Position, [start]) if is_integer(start) => coerced.push(DataType::Int32),
+                (Kind::Replace, [_]) => coerced.push(element),
+                (Kind::Position | Kind::Positions | Kind::Remove, []) => {}
+                _ => return None,
+            }
+            Some(coerced)
+        }
+        _ => None,
+    }
+}
+
+fn run(kind: Kind, columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let (columns, keys) = without_keys(kind, columns);
+    let Some(lists) = columns.first().and_then(|column| column.as_list_opt::<i32>()) else {
+        return internal_err!("an array was expected");
+    };
+    let (searched, wanted) =
+        keys.map_or((lists, &columns[columns.len().min(2) - 1]), |[all, one]| (all.as_list(), one));
+    match (kind, &columns[1..]) {
+        (Kind::Subscript, [places]) => subscripts(lists, places),
+        (Kind::Range, [from, to]) => ranges(lists, from, to),
+        (Kind::Trim, [counts]) => trimmed(lists, counts),
+        (Kind::Places, []) => Ok(cast(&places(lists, None)?, &list_of(DataType::Int64))?),
+        (Kind::Subscripts, [dimensions]) => places(lists, Some(dimensions)),
+        (Kind::Contains | Kind::Overlaps, [_]) => compared(searched, wanted, kind == Kind::Contains),
+        (Kind::Position, [_, starts @ ..]) => positions_of_first(searched, wanted, starts.first()),
+        (Kind::Positions, [_]) => positions(searched, wanted),
+        (Kind::Remove, [_]) => removed(lists, &matcher(lists, searched, wanted)?),
+        (Kind::Replace, [_, replacements]) => replaced(lists, &matcher(lists, searched, wanted)?, replacements),
+        _ => internal_err!("{kind:?} of {} arguments", columns.len()),
+    }
+}
+
+/// The range of a row's elements within the elements of all rows. Empty if the array is NULL.
+fn elements_of(lists: &ListArray, row: usize) -> Range<usize> {
+    let start = lists.value_offsets()[row] as usize;
+    let length = if lists.is_valid(row) { lists.value_length(row) as usize } else { 0 };
+    start..start + length
+}
+
+/// A comparator for elements, in which NULL equals NULL.
+fn comparator(left: &ArrayRef, right: &ArrayRef) -> Result<DynComparator> {
+    if *left.data_type() == UNLIMITED {
+        return Ok(make_comparator(&keys(left)?, &keys(right)?, SortOptions::default())?);
+    }
+    Ok(make_comparator(left, right, SortOptions::default())?)
+}
+
+fn subscripts(lists: &ListArray, places: &ArrayRef) -> Result<ArrayRef> {
+    let places = places.as_primitive::<Int64Type>();
+    let index = |row: usize| {
+        let place = usize::try_from(places.is_valid(row).then(|| places.value(row))?).ok()?.checked_sub(1)?;
+        // Offsets are below 2^31, so the index fits.
+        elements_of(lists, row).nth(place).map(|index| index as u32)
+    };
+    let indices: UInt32Array = (0..lists.len()).map(index).collect();
+    Ok(take(lists.values(), &indices, None)?)
+}
+
+/// Arrays of the elements that `choose` selects. If it returns `None`, the array is NULL.
+fn chosen(lists: &ListArray, choose: impl Fn(usize) -> Result<Option<Vec<usize>>>) -> Result<ArrayRef> {
+    let (mut indices, mut lengths, mut valid) = (Vec::new(), Vec::new(), Vec::new());
+    for row in 0..lists.len() {
+        let kept = choose(row)?;
+        valid.push(kept.is_some());
+        let kept = kept.unwrap_or_default();
+        lengths.push(kept.len());
+        indices.extend(kept.into_iter().map(|index| index as u32));
+    }
+    let values = take(lists.values(), &UInt32Array::from(indices), None)?;
+    rebuilt(lists, values, lengths, valid)
+}
+
+fn rebuilt(lists: &ListArray, values: ArrayRef, lengths: Vec<usize>, valid: Vec<bool>) -> Result<ArrayRef> {
+    let DataType::List(item) = lists.data_type() else { return internal_err!("an array was expected") };
+    let offsets = OffsetBuffer::from_lengths(lengths);
+    Ok(Arc::new(ListArray::try_new(Arc::clone(item), offsets, values, Some(valid.into()))?))
+}
+
+fn ranges(lists: &ListArray, from: &ArrayRef, to: &ArrayRef) -> Result<ArrayRef> {
+    let (from, to) = (from.as_primitive::<Int64Type>(), to.as_primitive::<Int64Type>());
+    chosen(lists, |row| {
+        if lists.is_null(row) || from.is_null(row) || to.is_null(row) {
+            return Ok(None);
+        }
+        let count = |number: i64| usize::try_from(number.max(0)).unwrap_or(usize::MAX);
+        let (skipped, end) = (count(from.value(row).saturating_sub(1)), count(to.value(row)));
+        Ok(Some(elements_of(lists, row).take(end).skip(skipped).collect()))
+    })
+}
+
+fn trimmed(lists: &ListArray, counts: &ArrayRef) -> Result<ArrayRef> {
+    let counts = counts.as_primitive::<Int64Type>();
+    chosen(lists, |row| {
+        if lists.is_null(row) || counts.is_null(row) {
+            return Ok(None);
+        }
+        let elements = elements_of(lists, row);
+        let kept = usize::try_from(counts.value(row)).ok().and_then(|count| elements.len().checked_sub(count));
+        match kept {
+            Some(kept) => Ok(Some(elements.take(kept).collect())),
+            None => {
+                let message = format!("number of elements to trim must be between 0 and {}", elements.len());
+                Err(refusal(ARRAY_SUBSCRIPT_ERROR, message))
+            }
+        }
+    })
+}
+
+/// The subscripts of a dimension, or else of the first.
+fn places(lists: &ListArray, dimensions: Option<&ArrayRef>) -> Result<ArrayRef> {
+    let dimensions = dimensions.map(|dimensions| dimensions.as_primitive::<Int64Type>());
+    let mut places = ListBuilder::new(Int32Builder::new());
+    for (row, shape) in shapes(&(Arc::new(lists.clone()) as ArrayRef)).enumerate() {
+        let length = |dimension: i64| shape?.get(usize::try_from(dimension).ok()?.checked_sub(1)?).copied();
+        let count = match dimensions {
+            None => elements_of(lists, row).len() as i32,
+            Some(dimensions) => dimensions.is_valid(row).then(|| dimensions.value(row)).and_then(length).unwrap_or(0),
+        };
+        (1..=count).for_each(|place| places.values().append_value(place));
+        places.append(lists.is_valid(row));
+    }
+    Ok(Arc::new(places.finish()))
+}
+
+/// Whether the first array contains all elements of the second, or any of them. A NULL element never matches.
+fn compared(lists: &ListArray, others: &ArrayRef, all: bool) -> Result<ArrayRef> {
+    let others = others.as_list::<i32>();
+    let (elements, wanted) = (lists.values(), others.values());
+    let compare = comparator(elements, wanted)?;
+    let holds = |row: usize, wanted_place: usize| {
+        wanted.is_valid(wanted_place)
+            && elements_of(lists, row).any(|place| elements.is_valid(place) && compare(place, wanted_place).is_eq())
+    };
+    let one = |row: usize| {
+        let mut places = elements_of(others, row);
+        (lists.is_valid(row) && others.is_valid(row))
+            .then(|| if all { places.all(|place| holds(row, place)) } else { places.any(|place| holds(row, place)) })
+    };
+    Ok(Arc::new((0..lists.len()).map(one).collect::<BooleanArray>()))
+}
+
+fn positions_of_first(lists: &ListArray, values: &ArrayRef, starts: Option<&ArrayRef>) -> Result<ArrayRef> {
+    let compare = comparator(lists.values(), values)?;
+    let starts = starts.map(|starts| starts.as_primitive::<Int32Type>());
+    let one = |row: usize| -> Result<Option<i32>> {
+        let skipped = match starts {
+            _ if lists.is_null(row) => return Ok(None),
+            Some(starts) if starts.is_null(row) => {
+                return Err(refusal(NULL_VALUE_NOT_ALLOWED, "initial position must not be null"));
+            }
+            Some(starts) => usize::try_from(starts.value(row).saturating_sub(1)).unwrap_or(0),
+            None => 0,
+        };
+        let mut elements = elements_of(lists, row).enumerate().skip(skipped);
+        let found = elements.find(|(_, element)| compare(*element, row).is_eq());
+        Ok(found.map(|(place, _)| place as i32 + 1))
+    };
+    Ok(Arc::new((0..lists.len()).map(one).collect::<Result<Int32Array>>()?))
+}
+
+fn positions(lists: &ListArray, values: &ArrayRef) -> Result<ArrayRef> {
+    let compare = comparator(lists.values(), values)?;
+    let mut found = ListBuilder::new(Int32Builder::new());
+    for row in 0..lists.len() {
+        for (place, element) in elements_of(lists, row).enumerate() {
+            if compare(element, row).is_eq() {
+                found.values().append_value(place as i32 + 1);
+            }
+        }
+        found.append(lists.is_valid(row));
+    }
+    Ok(Arc::new(found.finish()))
+}
+
+/// Tells whether an element of `lists` is the wanted one of its row. `searched` has the keys of the elements.
+fn matcher(lists: &ListArray, searched: &ListArray, wanted: &ArrayRef) -> Result<impl Fn(usize, usize) -> bool> {
+    let compare = comparator(searched.values(), wanted)?;
+    let start = |of: &ListArray, row: usize| of.value_offsets()[row] as usize;
+    Ok(move |element, row| compare(element - start(lists, row) + start(searched, row), row).is_eq())
+}
+
+fn removed(lists: &ListArray, is_wanted: &dyn Fn(usize, usize) -> bool) -> Result<ArrayRef> {
+    chosen(lists, |row| {
+        let kept = || elements_of(lists, row).filter(|element| !is_wanted(*element, row)).collect();
+        Ok(lists.is_valid(row).then(kept))
+    })
+}
+
+fn replaced(lists: &ListArray, is_wanted: &dyn Fn(usize, usize) -> bool, replacements: &ArrayRef) -> Result<ArrayRef> {
+    let place = |row: usize, element: usize| if is_wanted(element, row) { (1, row) } else { (0, element) };
+    let places: Vec<(usize, usize)> = (0..lists.len())
+        .flat_map(|row| elements_of(lists, row).map(move |element| (row, element)))
+        .map(|(row, element)| place(row, element))
+        .collect();
+    let elements = interleave(&[lists.values().as_ref(), replacements.as_ref()], &places)?;
+    let lengths = (0..lists.len()).map(|row| elements_of(lists, row).len()).collect();
+    rebuilt(lists, elements, lengths, (0..lists.len()).map(|row| lists.is_valid(row)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::Int64Array;
+
+    use super::*;
+
+    fn lists() -> ArrayRef {
+        let values = vec![Some(vec![Some(1), Some(2), None, Some(2)]), None, Some(vec![])];
+        Arc::new(ListArray::from_iter_primitive::<Int32Type, _, _>(values))
+    }
+
+    fn longs(value: i64) -> ArrayRef {
+        Arc::new(Int64Array::from(vec![value; 3]))
+    }
+
+    fn ints(value: Option<i32>) -> ArrayRef {
+        Arc::new(Int32Array::from(vec![value; 3]))
+    }
+
+    fn elements(lists: &ArrayRef) -> Vec<Option<i32>> {
+        lists.as_list::<i32>().value(0).as_primitive::<Int32Type>().iter().collect()
+    }
+
+    #[test]
+    fn out_of_range_subscripts_select_nothing() {
+        let at = |place: i64| {
+            let found = run(Kind::Subscript, &[lists(), longs(place)]).unwrap();
+            found.as_primitive::<Int32Type>().iter().next().flatten()
+        };
+        assert_eq!([at(1), at(4), at(5), at(0), at(-1), at(3)], [Some(1), Some(2), None, None, None, None]);
+        let range = |from, to| elements(&run(Kind::Range, &[lists(), longs(from), longs(to)]).unwrap());
+        assert_eq!((range(2, 3), range(-5, 1), range(-2, -1)), (vec![Some(2), None], vec![Some(1)], vec![]));
+    }
+
+    #[test]
+    fn elements_are_found_removed_and_replaced() {
+        let first = run(Kind::Position, &[lists(), ints(Some(2))]).unwrap();
+        assert_eq!(first.as_primitive::<Int32Type>().iter().collect::<Vec<_>>(), [Some(2), None, None]);
+        assert_eq!(elements(&run(Kind::Positions, &[lists(), ints(Some(2))]).unwrap()), [Some(2), Some(4)]);
+        assert_eq!(elements(&run(Kind::Remove, &[lists(), ints(None)]).unwrap()), [Some(1), Some(2), Some(2)]);
+        let replaced = run(Kind::Replace, &[lists(), ints(Some(2)), ints(Some(7))]).unwrap();
+        assert_eq!(elements(&replaced), [Some(1), Some(7), None, Some(7)]);
+        assert!(replaced.is_null(1) && replaced.is_valid(2));
+    }
+
+    #[test]
+    fn null_is_in_no_array() {
+        let whole = run(Kind::Contains, &[lists(), lists()]).unwrap();
+        assert_eq!(whole.as_boolean().iter().collect::<Vec<_>>(), [Some(false), None, Some(true)]);
+        let any = run(Kind::Overlaps, &[lists(), lists()]).unwrap();
+        assert_eq!(any.as_boolean().iter().collect::<Vec<_>>(), [Some(true), None, Some(false)]);
+    }
+}

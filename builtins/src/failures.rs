@@ -1,0 +1,350 @@
+//! Errors of expressions, with PostgreSQL's SQLSTATE and message. Our own functions name the SQLSTATE where they fail
+//! ([`refusal`]). Errors of Arrow, DataFusion and the `regex` crate are recognised by their text; an integer overflow
+//! in one of Arrow's kernels becomes 22003 here. Gateways and data nodes both report errors in this form.
+
+use std::error::Error;
+use std::fmt;
+
+use arrow::datatypes::DataType;
+use arrow::error::ArrowError;
+use datafusion::common::DataFusionError;
+use meridian_types::sqlstate::{
+    DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_NTILE_FUNCTION, INVALID_DATETIME_FORMAT, INVALID_PARAMETER_VALUE,
+    INVALID_REGULAR_EXPRESSION, INVALID_TEXT_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE, OUT_OF_MEMORY,
+    PROGRAM_LIMIT_EXCEEDED, UNDEFINED_FUNCTION,
+};
+
+/// An error that a user can cause: a mistake, or an exceeded limit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub sqlstate: &'static str,
+    pub message: String,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl Error for Failure {}
+
+/// A function's error, which keeps its SQLSTATE on its way through DataFusion.
+pub fn refusal(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
+    DataFusionError::External(Box::new(failure(sqlstate, message)))
+}
+
+/// Rejects the types of a call's arguments. DataFusion replaces errors of coercion by a text of its own, so this one
+/// cannot carry an SQLSTATE.
+pub fn no_such_function(name: &str, types: &[DataType]) -> DataFusionError {
+    let types: Vec<_> = types.iter().map(ToString::to_string).collect();
+    DataFusionError::Plan(format!("function {name}({}) does not exist", types.join(", ")))
+}
+
+/// The failure behind an error. `None` for errors that users cannot cause.
+#[must_use]
+pub fn failure_of(error: &DataFusionError) -> Option<Failure> {
+    match error {
+        DataFusionError::Execution(message) => of_words(message),
+        DataFusionError::ArrowError(inner, _) => of_arrow(inner),
+        DataFusionError::External(inner) => of_any(inner.as_ref()),
+        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => failure_of(inner),
+        DataFusionError::Shared(inner) => failure_of(inner),
+        _ => None,
+    }
+}
+
+/// The failure behind an error of any type.
+#[must_use]
+pub fn of_any(error: &(dyn Error + Send + Sync + 'static)) -> Option<Failure> {
+    if let Some(failure) = error.downcast_ref::<Failure>() {
+        return Some(failure.clone());
+    }
+    if let Some(inner) = error.downcast_ref::<DataFusionError>() {
+        return failure_of(inner);
+    }
+    if let Some(inner) = error.downcast_ref::<ArrowError>() {
+        return of_arrow(inner);
+    }
+    // DataFusion's simplifier calls the pattern parser directly, so its error comes without a wrapper.
+    of_pattern(&error.to_string())
+}
+
+/// The failure behind one of Arrow's errors.
+#[must_use]
+pub fn of_arrow(error: &ArrowError) -> Option<Failure> {
+    match error {
+        ArrowError::ExternalError(inner) => of_any(inner.as_ref()),
+        ArrowError::DivideByZero => Some(failure(DIVISION_BY_ZERO, "division by zero")),
+        ArrowError::ArithmeticOverflow(message) => Some(overflow(message)),
+        ArrowError::CastError(message) | ArrowError::ParseError(message) => Some(of_cast(message)),
+        ArrowError::InvalidArgumentError(message) if is_long_decimal(message) => Some(numeric_overflow()),
+        ArrowError::InvalidArgumentError(message) | ArrowError::ComputeError(message) => of_words(message),
+        ArrowError::MemoryError(_) => Some(failure(OUT_OF_MEMORY, "out of memory")),
+        ArrowError::OffsetOverflowError(_) => {
+            Some(failure(PROGRAM_LIMIT_EXCEEDED, "the result of an expression is too large"))
+        }
+        _ => None,
+    }
+}
+
+fn failure(sqlstate: &'static str, message: impl Into<String>) -> Failure {
+    Failure { sqlstate, message: message.into() }
+}
+
+/// The failure for a library's message.
+#[must_use]
+pub fn of_words(message: &str) -> Option<Failure> {
+    of_pattern(message).or_else(|| of_library(first_line(message)))
+}
+
+fn of_library(line: &str) -> Option<Failure> {
+    let lower = line.to_ascii_lowercase();
+    if line.starts_with("NTILE requires a positive integer") {
+        return Some(failure(INVALID_ARGUMENT_FOR_NTILE_FUNCTION, "argument of ntile must be greater than zero"));
+    }
+    if lower.contains("divide by zero") {
+        return Some(failure(DIVISION_BY_ZERO, "division by zero"));
+    }
+    if line.ends_with("out of range") {
+        return Some(failure(NUMERIC_VALUE_OUT_OF_RANGE, line));
+    }
+    if lower.contains("overflow") {
+        return Some(overflow(line));
+    }
+    // The call does not match any of the types that DataFusion's function accepts.
+    if CALLS_REFUSED.iter().any(|words| line.contains(words)) {
+        return Some(failure(UNDEFINED_FUNCTION, line));
+    }
+    ARGUMENTS_REFUSED.iter().any(|words| line.contains(words)).then(|| failure(INVALID_PARAMETER_VALUE, line))
+}
+
+/// Parts of DataFusion's errors about arguments of a wrong type.
+const CALLS_REFUSED: [&str; 6] = [
+    "does not support type",
+    "expects list",
+    "expects array",
+    "expects at least",
+    "Cannot access field at argument",
+    "Unsupported data type",
+];
+/// Parts of DataFusion's errors about arguments with an invalid value.
+const ARGUMENTS_REFUSED: [&str; 7] = [
+    " requires ",
+    " must be ",
+    " must not ",
+    " expects ",
+    "Expected an integer value",
+    "Expected a signed integer literal",
+    "Unsupported type '",
+];
+
+/// Messages of the `regex` crate, and PostgreSQL's messages for the same errors. The last line of the crate's message
+/// has the reason.
+const PATTERNS: &[(&str, &str)] = &[
+    ("unclosed character class", "brackets [] not balanced"),
+    ("unclosed group", "parentheses () not balanced"),
+    ("unopened group", "parentheses () not balanced"),
+    ("repetition operator missing expression", "quantifier operand invalid"),
+    ("unclosed counted repetition", "braces {} not balanced"),
+    ("repetition quantifier expects a valid decimal", "invalid repetition count(s)"),
+    ("invalid repetition count range", "invalid repetition count(s)"),
+    ("invalid character class range", "invalid character range"),
+    ("incomplete escape sequence", "invalid escape \\ sequence"),
+    ("unrecognized escape sequence", "invalid escape \\ sequence"),
+    ("hexadecimal", "invalid escape \\ sequence"),
+    ("exceeds size limit", "regular expression is too complex"),
+];
+
+/// The failure for an error of the `regex` crate. `None` if the message is about something else.
+#[must_use]
+pub fn of_pattern(message: &str) -> Option<Failure> {
+    let lower = message.to_ascii_lowercase();
+    let is_pattern = ["regex parse error", "regular expression did not compile", "compiled regex exceeds"];
+    if !is_pattern.iter().any(|words| lower.contains(words)) {
+        return None;
+    }
+    let known = PATTERNS.iter().find(|(words, _)| message.contains(words));
+    let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
+    let reason = known.map_or(reason, |(_, words)| words);
+    Some(failure(INVALID_REGULAR_EXPRESSION, format!("invalid regular expression: {reason}")))
+}
+
+/// An error of the `regex` crate with PostgreSQL's message.
+pub(crate) fn pattern_refusal(error: &regex::Error) -> DataFusionError {
+    let text = error.to_string();
+    let failure = of_pattern(&text).unwrap_or_else(|| failure(INVALID_REGULAR_EXPRESSION, text));
+    refusal(failure.sqlstate, failure.message)
+}
+
+fn is_long_decimal(message: &str) -> bool {
+    message.contains("too large to store in a Decimal") || message.contains("Decimal128 of precision")
+}
+
+fn numeric_overflow() -> Failure {
+    failure(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
+}
+
+/// The failure for an integer overflow. DataFusion names the type: `Int32Array overflow on abs(-2147483648)`. Arrow
+/// names only the operands: `Overflow happened on: 2147483647 + 1`. The type is then guessed from their size.
+fn overflow(message: &str) -> Failure {
+    let named = pg_type(message.split(' ').next().unwrap_or_default().trim_end_matches("Array"));
+    if matches!(named, "smallint" | "integer" | "bigint") {
+        return failure(NUMERIC_VALUE_OUT_OF_RANGE, format!("{named} out of range"));
+    }
+    let operands = message.rsplit(": ").next().unwrap_or_default();
+    let numbers: Vec<i128> = operands.split_whitespace().filter_map(|word| word.parse().ok()).collect();
+    let fit = |min: i128, max: i128| !numbers.is_empty() && numbers.iter().all(|n| (min..=max).contains(n));
+    let what = if fit(i16::MIN.into(), i16::MAX.into()) {
+        "smallint"
+    } else if fit(i32::MIN.into(), i32::MAX.into()) {
+        "integer"
+    } else if fit(i64::MIN.into(), i64::MAX.into()) {
+        "bigint"
+    } else {
+        return numeric_overflow();
+    };
+    failure(NUMERIC_VALUE_OUT_OF_RANGE, format!("{what} out of range"))
+}
+
+fn of_cast(message: &str) -> Failure {
+    if is_long_decimal(message) {
+        return numeric_overflow();
+    }
+    // Cannot cast string 'abc' to value of Int32 type
+    if let (Some(value), Some(target)) =
+        (between(message, "string '", "' to value"), between(message, "to value of ", " type"))
+    {
+        return invalid_text(pg_type(target), value);
+    }
+    // Can't cast value 70000 to type Int16
+    if message.contains("Can't cast value ")
+        && let Some(target) = message.rsplit(' ').next()
+    {
+        return failure(NUMERIC_VALUE_OUT_OF_RANGE, format!("{} out of range", pg_type(target)));
+    }
+    for (start, name) in [("Error parsing timestamp from '", "timestamp"), ("Error parsing date from '", "date")] {
+        if let Some(value) = between(message, start, "'") {
+            return failure(INVALID_DATETIME_FORMAT, format!("invalid input syntax for type {name}: \"{value}\""));
+        }
+    }
+    if message.contains("nterval") {
+        let value = between(message, "\"", "\"").or_else(|| between(message, "'", "'")).unwrap_or_default();
+        return failure(INVALID_DATETIME_FORMAT, format!("invalid input syntax for type interval: \"{value}\""));
+    }
+    if message.contains("overflow") || message.contains("out of range") {
+        return failure(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range");
+    }
+    failure(INVALID_TEXT_REPRESENTATION, first_line(message))
+}
+
+fn invalid_text(target: &str, value: &str) -> Failure {
+    let is_integer = matches!(target, "smallint" | "integer" | "bigint");
+    if is_integer && value.trim().parse::<i128>().is_ok() {
+        return failure(NUMERIC_VALUE_OUT_OF_RANGE, format!("value \"{value}\" is out of range for type {target}"));
+    }
+    let state = if target.starts_with("time") || matches!(target, "date" | "interval") {
+        INVALID_DATETIME_FORMAT
+    } else {
+        INVALID_TEXT_REPRESENTATION
+    };
+    failure(state, format!("invalid input syntax for type {target}: \"{value}\""))
+}
+
+/// PostgreSQL's name for a type that a message names as in Arrow.
+#[must_use]
+pub fn pg_type(arrow: &str) -> &str {
+    let arrow = arrow.trim();
+    match arrow {
+        "Boolean" => "boolean",
+        "Int8" | "Int16" => "smallint",
+        "UInt16" | "Int32" => "integer",
+        "UInt32" | "Int64" => "bigint",
+        "Float16" | "Float32" => "real",
+        "Float64" => "double precision",
+        "Utf8" | "LargeUtf8" | "Utf8View" => "text",
+        "Null" => "unknown",
+        "Date32" | "Date64" => "date",
+        "Binary" | "BinaryView" => "bytea",
+        "LargeBinary" => "numeric",
+        "FixedSizeBinary(16)" => "uuid",
+        _ if arrow.starts_with("Timestamp") && (arrow.contains("UTC") || arrow.contains('+')) => {
+            "timestamp with time zone"
+        }
+        _ if arrow.starts_with("Timestamp") => "timestamp without time zone",
+        _ if arrow.starts_with("Time64") || arrow.starts_with("Time32") => "time without time zone",
+        _ if arrow.starts_with("Interval") || arrow.starts_with("Duration") => "interval",
+        _ if arrow.starts_with("Decimal") || arrow == "UInt64" => "numeric",
+        _ => arrow,
+    }
+}
+
+/// The text between two others.
+#[must_use]
+pub fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
+    let rest = text.split_once(before)?.1;
+    rest.split_once(after).map(|(found, _)| found)
+}
+
+/// The first line of a library's message, without the library's prefix and the full stop.
+#[must_use]
+pub fn first_line(message: &str) -> &str {
+    let mut line = message.lines().next().unwrap_or_default();
+    let starts =
+        ["Error during planning: ", "Execution error: ", "This feature is not implemented: ", "Compute error: "];
+    while let Some(rest) = starts.iter().find_map(|start| line.strip_prefix(start)) {
+        line = rest;
+    }
+    line.trim().trim_end_matches('.')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(error: DataFusionError, sqlstate: &str, message: &str) {
+        let found = failure_of(&error.context("while it ran"));
+        assert_eq!(found, Some(Failure { sqlstate: found.as_ref().unwrap().sqlstate, message: message.to_owned() }));
+        assert_eq!(found.unwrap().sqlstate, sqlstate);
+    }
+
+    fn arrow(error: ArrowError) -> DataFusionError {
+        DataFusionError::ArrowError(Box::new(error), None)
+    }
+
+    #[test]
+    fn our_errors_keep_their_sqlstate() {
+        check(refusal("22008", "overflow: out of range"), "22008", "overflow: out of range");
+        assert_eq!(of_words("a message that no library has"), None);
+    }
+
+    #[test]
+    fn arrow_errors_get_postgresql_messages() {
+        check(arrow(ArrowError::DivideByZero), "22012", "division by zero");
+        let overflow = |text: &str| arrow(ArrowError::ArithmeticOverflow(format!("Overflow happened on: {text}")));
+        check(overflow("2147483647 + 1"), "22003", "integer out of range");
+        check(overflow("9223372036854775807 * 2"), "22003", "bigint out of range");
+        let cast = |text: &str| arrow(ArrowError::CastError(text.to_owned()));
+        let wrong = "invalid input syntax for type integer: \"abc\"";
+        check(cast("Cannot cast string 'abc' to value of Int32 type"), "22P02", wrong);
+        let large = "value \"99999999999\" is out of range for type integer";
+        check(cast("Cannot cast string '99999999999' to value of Int32 type"), "22003", large);
+        check(cast("Can't cast value 70000 to type Int16"), "22003", "smallint out of range");
+        let nested = refusal("2201E", "cannot take logarithm of zero");
+        check(arrow(ArrowError::from(nested)), "2201E", "cannot take logarithm of zero");
+    }
+
+    #[test]
+    fn regex_errors_get_postgresql_messages() {
+        let check = |pattern: &str, sqlstate: &str, message: &str| {
+            let refusal = regex::Regex::new(pattern).unwrap_err();
+            super::tests::check(arrow(ArrowError::ComputeError(refusal.to_string())), sqlstate, message);
+            super::tests::check(DataFusionError::External(Box::new(refusal)), sqlstate, message);
+        };
+        check("[", "2201B", "invalid regular expression: brackets [] not balanced");
+        check("a(", "2201B", "invalid regular expression: parentheses () not balanced");
+        check("*", "2201B", "invalid regular expression: quantifier operand invalid");
+        check("[b-a]", "2201B", "invalid regular expression: invalid character range");
+        check("a{2,1}", "2201B", "invalid regular expression: invalid repetition count(s)");
+    }
+}

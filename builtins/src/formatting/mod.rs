@@ -1,0 +1,201 @@
+//! `to_char`, `to_date`, `to_timestamp` and `to_number`: convert values to strings and back by a template
+//! (<https://www.postgresql.org/docs/15/functions-formatting.html>). Names of months and days are English, as with
+//! PostgreSQL's `lc_time = 'C'`.
+//!
+//! Modules in order; each uses only those above it.
+
+mod time_template;
+
+mod time_writing;
+mod time_reading;
+
+mod number_template;
+
+mod number_reading;
+mod number_writing;
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, Date32Array, StringArray, TimestampMicrosecondArray};
+use arrow::datatypes::{
+    Float32Type, Float64Type, Int32Type, IntervalMonthDayNanoType, Time64MicrosecondType, TimestampMicrosecondType,
+};
+use datafusion::common::Result;
+use datafusion::logical_expr::ScalarUDF;
+use meridian_types::numeric::Numeric;
+use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
+
+use self::number_template::NumberTemplate;
+use self::number_writing::write_numeric;
+use self::time_template::{Node, parse};
+use self::time_writing::Moment;
+use meridian_types::zone::Zone;
+
+use crate::failures::refusal;
+use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
+use crate::number::numerics::{Numbers, collect};
+use crate::time::ages::of_seconds;
+
+pub fn functions() -> Vec<Arc<ScalarUDF>> {
+    use Kind::{Date, Double, Exact, Integer, Interval, Real, Text, Time, Timestamp, Timestamptz, Unlimited};
+    static TO_CHAR: &[Form] = &[
+        // The planner adds the session's time zone as the last argument.
+        Form::new(&[Timestamptz, Text], Text, timestamps_with_zone),
+        Form::new(&[Timestamptz, Text, Text], Text, timestamps_with_zone),
+        Form::new(&[Timestamp, Text], Text, timestamps),
+        Form::new(&[Interval, Text], Text, intervals),
+        Form::new(&[Time, Text], Text, times),
+        Form::new(&[Integer, Text], Text, integers),
+        Form::new(&[Exact, Text], Text, numerics),
+        Form::new(&[Real, Text], Text, reals),
+        Form::new(&[Double, Text], Text, doubles),
+    ];
+    static TO_TIMESTAMP: &[Form] = &[
+        Form::new(&[Double], Timestamptz, of_seconds),
+        Form::new(&[Text, Text], Timestamptz, to_timestamps),
+        Form::new(&[Text, Text, Text], Timestamptz, to_timestamps),
+    ];
+    static TO_DATE: &[Form] = &[Form::new(&[Text, Text], Date, to_dates)];
+    static TO_NUMBER: &[Form] = &[Form::new(&[Text, Text], Unlimited, to_numbers)];
+    of_forms(&[("to_char", TO_CHAR), ("to_timestamp", TO_TIMESTAMP), ("to_date", TO_DATE), ("to_number", TO_NUMBER)])
+}
+
+/// Cache for the last parsed template, which is usually a constant.
+struct Parsed<T> {
+    text: Option<String>,
+    template: T,
+}
+
+impl<T: Default> Parsed<T> {
+    fn new() -> Self {
+        Self { text: None, template: T::default() }
+    }
+
+    fn get(&mut self, text: &str, parse: impl FnOnce(&str) -> Result<T>) -> Result<&T> {
+        if self.text.as_deref() != Some(text) {
+            self.template = parse(text)?;
+            self.text = Some(text.to_owned());
+        }
+        Ok(&self.template)
+    }
+}
+
+/// Formats each row by its template. A row is NULL if `moment` returns `None` or the template is empty.
+fn written(columns: &[ArrayRef], moment: impl Fn(usize) -> Result<Option<Moment>>) -> Result<ArrayRef> {
+    let templates = texts_of(&columns[1]);
+    let mut parsed = Parsed::<Vec<Node>>::new();
+    let one = |row: usize| -> Result<Option<String>> {
+        if !all_valid(columns, row) || templates.value(row).is_empty() {
+            return Ok(None);
+        }
+        let template = parsed.get(templates.value(row), |text| Ok(parse(text)))?;
+        moment(row)?.map(|moment| moment.write(template)).transpose()
+    };
+    Ok(Arc::new((0..templates.len()).map(one).collect::<Result<StringArray>>()?))
+}
+
+fn timestamps(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let times = columns[0].as_primitive::<TimestampMicrosecondType>();
+    written(columns, |row| Ok(Moment::of_local(times.value(row), None)))
+}
+
+fn timestamps_with_zone(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let times = columns[0].as_primitive::<TimestampMicrosecondType>();
+    written(columns, |row| Moment::in_zone(times.value(row), zone_of(columns, row)?))
+}
+
+/// The zone in the third column; UTC if there is no such column.
+fn zone_of(columns: &[ArrayRef], row: usize) -> Result<Zone> {
+    let Some(zones) = columns.get(2).map(texts_of) else { return Ok(Zone::UTC) };
+    match Zone::parse(zones.value(row)) {
+        Some(zone) => Ok(zone),
+        None => Err(refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{}\" not recognized", zones.value(row)))),
+    }
+}
+
+fn intervals(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let intervals = columns[0].as_primitive::<IntervalMonthDayNanoType>();
+    written(columns, |row| Ok(Some(Moment::of_interval(intervals.value(row)))))
+}
+
+/// Formats times of day, which are treated as intervals.
+fn times(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let times = columns[0].as_primitive::<Time64MicrosecondType>();
+    written(columns, |row| Ok(Some(Moment::of_time(times.value(row)))))
+}
+
+/// Formats each number by its template. An empty template gives an empty text.
+fn numbers(columns: &[ArrayRef], write: impl Fn(usize, &NumberTemplate) -> Result<String>) -> Result<ArrayRef> {
+    let templates = texts_of(&columns[1]);
+    let mut parsed = Parsed::<NumberTemplate>::new();
+    let one = |row: usize| -> Result<Option<String>> {
+        if !all_valid(columns, row) {
+            return Ok(None);
+        }
+        let text = templates.value(row);
+        if text.is_empty() {
+            return Ok(Some(String::new()));
+        }
+        write(row, parsed.get(text, NumberTemplate::parse)?).map(Some)
+    };
+    Ok(Arc::new((0..templates.len()).map(one).collect::<Result<StringArray>>()?))
+}
+
+fn integers(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let values = columns[0].as_primitive::<Int32Type>();
+    numbers(columns, |row, template| write_numeric(&Numeric::of_integer(values.value(row).into()), template))
+}
+
+fn numerics(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let values = Numbers::of(&columns[0])?;
+    numbers(columns, |row, template| write_numeric(&values.value(row)?, template))
+}
+
+fn reals(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let values = columns[0].as_primitive::<Float32Type>();
+    numbers(columns, |row, template| number_writing::write_float(values.value(row).into(), 6, template))
+}
+
+fn doubles(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let values = columns[0].as_primitive::<Float64Type>();
+    numbers(columns, |row, template| number_writing::write_float(values.value(row), 15, template))
+}
+
+fn to_timestamps(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let (texts, templates) = (texts_of(&columns[0]), texts_of(&columns[1]));
+    let mut parsed = Parsed::<Vec<Node>>::new();
+    let one = |row: usize| -> Result<Option<i64>> {
+        if !all_valid(columns, row) {
+            return Ok(None);
+        }
+        let template = parsed.get(templates.value(row), |text| Ok(parse(text)))?;
+        time_reading::read(texts.value(row), template)?.timestamp(zone_of(columns, row)?).map(Some)
+    };
+    let times = (0..texts.len()).map(one).collect::<Result<TimestampMicrosecondArray>>()?;
+    Ok(Arc::new(times.with_timezone("UTC")))
+}
+
+fn to_dates(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let (texts, templates) = (texts_of(&columns[0]), texts_of(&columns[1]));
+    let mut parsed = Parsed::<Vec<Node>>::new();
+    let one = |row: usize| -> Result<Option<i32>> {
+        if !all_valid(columns, row) {
+            return Ok(None);
+        }
+        let template = parsed.get(templates.value(row), |text| Ok(parse(text)))?;
+        time_reading::read(texts.value(row), template)?.date(texts.value(row)).map(Some)
+    };
+    Ok(Arc::new((0..texts.len()).map(one).collect::<Result<Date32Array>>()?))
+}
+
+fn to_numbers(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let (texts, templates) = (texts_of(&columns[0]), texts_of(&columns[1]));
+    let mut parsed = Parsed::<NumberTemplate>::new();
+    collect((0..texts.len()).map(|row| -> Result<Option<Numeric>> {
+        if !all_valid(columns, row) || templates.value(row).is_empty() {
+            return Ok(None);
+        }
+        let template = parsed.get(templates.value(row), NumberTemplate::parse)?;
+        number_reading::read(texts.value(row), template).map(Some)
+    }))
+}

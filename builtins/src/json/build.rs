@@ -1,0 +1,192 @@
+//! Builds jsonb from other values: `jsonb_build_array`, `jsonb_build_object`, `jsonb_object`. Also builds the result of
+//! `jsonb_object_agg` from its arrays of keys and values. The planner has already converted each value to jsonb, and
+//! each key to text.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, StringArray};
+use datafusion::common::Result;
+use datafusion::logical_expr::ScalarUDF;
+use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
+
+use super::value::write_string;
+use crate::failures::refusal;
+use crate::form::{Form, Kind, functions as of_forms, texts_of};
+use crate::string_budget::Texts;
+
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
+    use Kind::{Any, Jsonb, Jsonbs, Texts};
+    static ARRAY: &[Form] = &[Form::new(&[], Jsonb, |_| constant("[]")), Form::repeated(&[Any], Jsonb, arrays)];
+    static OBJECT: &[Form] = &[Form::new(&[], Jsonb, |_| constant("{}")), Form::repeated(&[Any], Jsonb, objects)];
+    static OF_TEXTS: &[Form] =
+        &[Form::new(&[Texts], Jsonb, of_pairs), Form::new(&[Texts, Texts], Jsonb, of_keys_and_texts)];
+    static OF_LISTS: &[Form] = &[Form::new(&[Texts, Jsonbs], Jsonb, of_lists)];
+    // The planner replaces the call by its converted argument.
+    static VALUE: &[Form] = &[Form::new(&[Any], Jsonb, |columns| Ok(Arc::clone(&columns[0])))];
+    of_forms(&[
+        ("jsonb_build_array", ARRAY),
+        ("jsonb_build_object", OBJECT),
+        ("jsonb_object", OF_TEXTS),
+        ("jsonb_object_of", OF_LISTS),
+        ("to_jsonb", VALUE),
+    ])
+}
+
+fn constant(text: &str) -> Result<ArrayRef> {
+    Ok(Arc::new(StringArray::from(vec![text])))
+}
+
+/// The jsonb of a row; `null` for a NULL.
+fn value_of(column: &StringArray, row: usize) -> &str {
+    if column.is_valid(row) { column.value(row) } else { "null" }
+}
+
+fn arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let values: Vec<_> = columns.iter().map(texts_of).collect();
+    let mut made = Texts::with_rows(columns[0].len());
+    for row in 0..columns[0].len() {
+        made.push("[")?;
+        for (place, column) in values.iter().enumerate() {
+            made.push(if place > 0 { ", " } else { "" })?;
+            made.push(value_of(column, row))?;
+        }
+        made.push("]")?;
+        made.end_value();
+    }
+    made.finish()
+}
+
+fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    if !columns.len().is_multiple_of(2) {
+        return Err(refusal(INVALID_PARAMETER_VALUE, "argument list must have even number of elements"));
+    }
+    let values: Vec<_> = columns.iter().map(texts_of).collect();
+    let mut made = Texts::with_rows(columns[0].len());
+    for row in 0..columns[0].len() {
+        let mut object = Object::default();
+        for (place, pair) in values.chunks_exact(2).enumerate() {
+            if pair[0].is_null(row) {
+                return Err(refusal(
+                    INVALID_PARAMETER_VALUE,
+                    format!("argument {}: key must not be null", place * 2 + 1),
+                ));
+            }
+            object.insert(pair[0].value(row), value_of(pair[1], row).to_owned());
+        }
+        object.write(&mut made)?;
+    }
+    made.finish()
+}
+
+/// The members in the order of the normal form. Among equal keys, the last one wins.
+#[derive(Default)]
+struct Object(BTreeMap<(usize, String), String>);
+
+impl Object {
+    fn insert(&mut self, key: &str, value: String) {
+        self.0.insert((key.len(), key.to_owned()), value);
+    }
+
+    fn write(&self, out: &mut Texts) -> Result<()> {
+        out.push("{")?;
+        let mut quoted = String::new();
+        for (place, ((_, key), value)) in self.0.iter().enumerate() {
+            quoted.clear();
+            write_string(key, &mut quoted);
+            for part in [if place > 0 { ", " } else { "" }, &quoted, ": ", value] {
+                out.push(part)?;
+            }
+        }
+        out.push("}")?;
+        out.end_value();
+        Ok(())
+    }
+}
+
+/// A text as a jsonb string; `null` for a NULL.
+fn string_of(text: Option<&str>) -> String {
+    let Some(text) = text else { return "null".to_owned() };
+    let mut quoted = String::new();
+    write_string(text, &mut quoted);
+    quoted
+}
+
+fn null_key() -> datafusion::common::DataFusionError {
+    refusal(NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key")
+}
+
+/// Builds objects from arrays of alternating keys and values, such as `{a,1,b,2}`.
+fn of_pairs(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let lists = columns[0].as_list::<i32>();
+    each_object(columns, |row, object| {
+        let texts = lists.value(row);
+        let texts: Vec<_> = texts_of(&texts).iter().collect();
+        if !texts.len().is_multiple_of(2) {
+            return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "array must have even number of elements"));
+        }
+        for pair in texts.chunks_exact(2) {
+            object.insert(pair[0].ok_or_else(null_key)?, string_of(pair[1]));
+        }
+        Ok(())
+    })
+}
+
+fn of_keys_and_texts(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let (keys, values) = (columns[0].as_list::<i32>(), columns[1].as_list::<i32>());
+    each_object(columns, |row, object| {
+        let (keys, values) = (keys.value(row), values.value(row));
+        if keys.len() != values.len() {
+            return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
+        }
+        for (key, value) in texts_of(&keys).iter().zip(texts_of(&values)) {
+            object.insert(key.ok_or_else(null_key)?, string_of(value));
+        }
+        Ok(())
+    })
+}
+
+/// Builds objects from the keys and values that `jsonb_object_agg` has collected, in the same order.
+fn of_lists(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let (keys, values) = (columns[0].as_list::<i32>(), columns[1].as_list::<i32>());
+    each_object(columns, |row, object| {
+        let (keys, values) = (keys.value(row), values.value(row));
+        for (key, value) in texts_of(&keys).iter().zip(texts_of(&values)) {
+            let key = key.ok_or_else(|| refusal(INVALID_PARAMETER_VALUE, "field name must not be null"))?;
+            object.insert(key, value.unwrap_or("null").to_owned());
+        }
+        Ok(())
+    })
+}
+
+fn each_object(columns: &[ArrayRef], fill: impl Fn(usize, &mut Object) -> Result<()>) -> Result<ArrayRef> {
+    let mut made = Texts::with_rows(columns[0].len());
+    for row in 0..columns[0].len() {
+        if columns.iter().any(|column| column.is_null(row)) {
+            made.push_null();
+            continue;
+        }
+        let mut object = Object::default();
+        fill(row, &mut object)?;
+        object.write(&mut made)?;
+    }
+    made.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn column(value: Option<&str>) -> ArrayRef {
+        Arc::new(StringArray::from(vec![value]))
+    }
+
+    #[test]
+    fn objects_have_their_keys_in_order_and_once() {
+        let columns = ["bb", "1", "a", "2", "bb", "3"].map(|text| column(Some(text)));
+        assert_eq!(objects(&columns).unwrap().as_string::<i32>().value(0), r#"{"a": 2, "bb": 3}"#);
+        assert!(objects(&columns[..3]).is_err() && objects(&[column(None), column(None)]).is_err());
+        let made = arrays(&[column(Some("1")), column(None)]).unwrap();
+        assert_eq!(made.as_string::<i32>().value(0), "[1, null]");
+    }
+}

@@ -1,0 +1,117 @@
+//! The functions and operators of SQL/JSON paths, such as `jsonb_path_query` and `@?`
+//! (<https://www.postgresql.org/docs/15/functions-json.html#FUNCTIONS-SQLJSON-PATH>). A path is given as a text.
+
+mod item;
+mod parse;
+mod evaluate;
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, ListBuilder, StringArray, StringBuilder};
+use datafusion::common::Result;
+use datafusion::logical_expr::ScalarUDF;
+use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
+
+use self::evaluate::{Fault, SINGLETON_REQUIRED, evaluate};
+use self::item::Item;
+use self::parse::Path;
+use super::value::{Json, parse};
+use crate::failures::refusal;
+use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
+use crate::string_budget::check_bytes;
+
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
+    use Kind::{Bool, Jsonb, Jsonbs, Text};
+    const TAKES: &[Kind] = &[Jsonb, Text, Jsonb, Bool];
+    static EXISTS: &[Form] = &[Form::new(TAKES, Bool, exist)];
+    static MATCH: &[Form] = &[Form::new(TAKES, Bool, matches)];
+    static ALL: &[Form] = &[Form::new(TAKES, Jsonbs, lists)];
+    static ARRAY: &[Form] = &[Form::new(TAKES, Jsonb, arrays)];
+    static FIRST: &[Form] = &[Form::new(TAKES, Jsonb, firsts)];
+    of_forms(&[
+        ("jsonb_path_exists", EXISTS),
+        ("jsonb_path_match", MATCH),
+        ("jsonb_path_query", ALL),
+        ("jsonb_path_query_array", ARRAY),
+        ("jsonb_path_query_first", FIRST),
+    ])
+}
+
+/// The items that a path has found in one row.
+struct Found<'a> {
+    items: Vec<Item<'a>>,
+    /// Whether a suppressed error has ended the search.
+    has_failed: bool,
+    is_silent: bool,
+}
+
+/// With `needs_one`, a lax path ends at its first item, so that later ones cannot fail.
+fn each<T>(
+    columns: &[ArrayRef],
+    needs_one: bool,
+    mut result: impl FnMut(Found) -> Result<Option<T>>,
+) -> Result<Vec<Option<T>>> {
+    let [values, paths, variables] = [0, 1, 2].map(|at| texts_of(&columns[at]));
+    let mut last: Option<(&str, Path)> = None;
+    let one = |row: usize| {
+        if !all_valid(columns, row) {
+            return Ok(None);
+        }
+        let known = last.take().filter(|(text, _)| *text == paths.value(row));
+        let path = known.map_or_else(|| parse::parse(paths.value(row)), |(_, path)| Ok(path))?;
+        let path = &last.insert((paths.value(row), path)).1;
+        let (value, Json::Object(variables)) = (parse(values.value(row))?, parse(variables.value(row))?) else {
+            return Err(refusal(INVALID_PARAMETER_VALUE, "\"vars\" argument is not an object"));
+        };
+        let (mut items, is_silent) = (Vec::new(), columns[3].as_boolean().value(row));
+        let has_failed = match evaluate(path, &value, &variables, needs_one, &mut items) {
+            Ok(()) | Err(Fault::Enough) => false,
+            Err(Fault::Data(_)) if is_silent => true,
+            Err(Fault::Data(error) | Fault::Other(error)) => return Err(error),
+        };
+        result(Found { items, has_failed, is_silent })
+    };
+    (0..values.len()).map(one).collect()
+}
+
+fn exist(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let found = each(columns, true, |found| Ok((!found.has_failed).then_some(!found.items.is_empty())))?;
+    Ok(Arc::new(BooleanArray::from(found)))
+}
+
+fn matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let found = each(columns, false, |found| match found.items.as_slice() {
+        [Item::Bool(value)] => Ok(Some(*value)),
+        [Item::Null] => Ok(None),
+        _ if found.is_silent => Ok(None),
+        _ => Err(refusal(SINGLETON_REQUIRED, "single boolean result is expected")),
+    })?;
+    Ok(Arc::new(BooleanArray::from(found)))
+}
+
+fn texts(columns: &[ArrayRef]) -> Result<Vec<Option<Vec<String>>>> {
+    let mut bytes = 0;
+    each(columns, false, |found| {
+        let written = |item: &Item| {
+            let text = item.written();
+            bytes += text.len();
+            check_bytes(bytes, columns[0].len()).map(|()| text)
+        };
+        found.items.iter().map(written).collect::<Result<_>>().map(Some)
+    })
+}
+
+fn lists(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let mut lists = ListBuilder::new(StringBuilder::new());
+    lists.extend(texts(columns)?.into_iter().map(|texts| texts.map(|texts| texts.into_iter().map(Some))));
+    Ok(Arc::new(lists.finish()))
+}
+
+fn arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let array = |texts: Option<Vec<String>>| texts.map(|texts| format!("[{}]", texts.join(", ")));
+    Ok(Arc::new(texts(columns)?.into_iter().map(array).collect::<StringArray>()))
+}
+
+fn firsts(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    Ok(Arc::new(StringArray::from(each(columns, false, |found| Ok(found.items.first().map(Item::written)))?)))
+}

@@ -1,0 +1,102 @@
+//! A value that a path has found or computed.
+
+use std::cmp::Ordering;
+
+use meridian_types::numeric::{Decimal, Natural, Numeric, encode, key, write_text};
+
+use crate::json::value::{Json, write_string};
+
+/// Highest exponent of a number's text. A numeric has at most 131,072 digits before its point.
+const EXPONENT_MAX: i64 = 131_072;
+
+#[derive(Clone)]
+pub(super) enum Item<'a> {
+    Null,
+    Bool(bool),
+    Number(Numeric),
+    Text(String),
+    /// An array or an object.
+    Nested(&'a Json<'a>),
+}
+
+impl<'a> Item<'a> {
+    pub(super) fn of(value: &'a Json<'a>) -> Self {
+        match value {
+            Json::Null => Self::Null,
+            Json::Bool(value) => Self::Bool(*value),
+            Json::Number(digits) => number(digits).map_or(Self::Null, Self::Number),
+            Json::String(text) => Self::Text(text.text().into_owned()),
+            nested => Self::Nested(nested),
+        }
+    }
+
+    pub(super) fn elements(&self) -> Option<&'a [Json<'a>]> {
+        if let Self::Nested(Json::Array(elements)) = self { Some(elements) } else { None }
+    }
+
+    /// The elements of an array, or the values of an object.
+    pub(super) fn parts(&self) -> Vec<Self> {
+        match self {
+            Self::Nested(Json::Object(members)) => members.iter().map(|(_, value)| Self::of(value)).collect(),
+            other => other.elements().into_iter().flatten().map(Self::of).collect(),
+        }
+    }
+
+    pub(super) fn kind(&self) -> &'static str {
+        match self {
+            Self::Null => "null",
+            Self::Bool(_) => "boolean",
+            Self::Number(_) => "number",
+            Self::Text(_) => "string",
+            Self::Nested(Json::Array(_)) => "array",
+            Self::Nested(_) => "object",
+        }
+    }
+
+    /// `None` for values of different kinds, and for arrays and objects.
+    pub(super) fn compare(&self, other: &Self) -> Option<Ordering> {
+        match (self, other) {
+            (Self::Null, Self::Null) => Some(Ordering::Equal),
+            (Self::Bool(left), Self::Bool(right)) => Some(left.cmp(right)),
+            (Self::Number(left), Self::Number(right)) => Some(key(&encoded(left)).cmp(key(&encoded(right)))),
+            (Self::Text(left), Self::Text(right)) => Some(left.cmp(right)),
+            _ => None,
+        }
+    }
+
+    /// The value as a jsonb.
+    pub(super) fn written(&self) -> String {
+        let mut text = String::new();
+        match self {
+            Self::Null => text.push_str("null"),
+            Self::Bool(value) => text = value.to_string(),
+            Self::Number(value) => {
+                let mut digits = Vec::new();
+                write_text(&encoded(value), &mut digits);
+                text.extend(digits.into_iter().map(char::from));
+            }
+            Self::Text(value) => write_string(value, &mut text),
+            Self::Nested(value) => value.write(&mut text),
+        }
+        text
+    }
+}
+
+fn encoded(value: &Numeric) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode(value, &mut bytes);
+    bytes
+}
+
+/// Reads digits with an optional sign, point and exponent.
+pub(super) fn number(text: &str) -> Option<Numeric> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let exponent = exponent.parse::<i64>().ok().filter(|exponent| (-EXPONENT_MAX..EXPONENT_MAX).contains(exponent))?;
+    let unsigned = mantissa.strip_prefix('-').unwrap_or(mantissa);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let digit = |digit: u8| digit.is_ascii_digit().then(|| digit - b'0');
+    let digits = Natural::of_digits(&whole.bytes().chain(fraction.bytes()).map(digit).collect::<Option<Vec<_>>>()?);
+    let scale = fraction.len() as i64 - exponent;
+    let digits = digits.times_power(u32::try_from(-scale).unwrap_or(0));
+    Some(Numeric::Finite(Decimal::new(mantissa.starts_with('-'), digits, u32::try_from(scale).unwrap_or(0))))
+}

@@ -1,0 +1,374 @@
+//! Reads the text of a SQL/JSON path.
+
+use std::cmp::Ordering;
+use std::ops::RangeInclusive;
+
+use datafusion::common::{DataFusionError, Result};
+use meridian_types::numeric::{Fault, Numeric};
+use meridian_types::sqlstate::{
+    FEATURE_NOT_SUPPORTED, INVALID_TEXT_REPRESENTATION, STATEMENT_TOO_COMPLEX, SYNTAX_ERROR,
+};
+
+use super::item::{Item, number};
+use crate::failures::refusal;
+use crate::json::value::Quoted;
+use crate::text::expressions::{Options, Regex};
+
+/// Most operators, steps and parentheses around a part of a path. Paths are read and evaluated recursively.
+const DEPTH_MAX: usize = 100;
+/// The level `last` of `.**`.
+pub(super) const LAST_LEVEL: usize = usize::MAX;
+
+pub(super) struct Path {
+    pub is_strict: bool,
+    pub value: Value,
+}
+
+pub(super) enum Value {
+    Root,
+    Current,
+    Last,
+    Variable(String),
+    Constant(Item<'static>),
+    Step(Box<Value>, Step),
+    Signed(Box<Value>, char),
+    Arithmetic(Box<[Value; 2]>, char, Operation),
+    Predicate(Box<Predicate>),
+}
+
+pub(super) type Operation = fn(&Numeric, &Numeric) -> std::result::Result<Numeric, Fault>;
+
+pub(super) enum Step {
+    Member(Quoted<'static>),
+    Members,
+    /// Single subscripts, and ranges with both ends.
+    Subscripts(Vec<(Value, Option<Value>)>),
+    Elements,
+    Descendants(RangeInclusive<usize>),
+    Filter(Box<Predicate>),
+    Method(Method, &'static str),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Method {
+    Type,
+    Size,
+    Double,
+    Ceiling,
+    Floor,
+    Abs,
+}
+
+pub(super) enum Predicate {
+    And(Box<[Predicate; 2]>),
+    Or(Box<[Predicate; 2]>),
+    Not(Box<Predicate>),
+    IsUnknown(Box<Predicate>),
+    Exists(Value),
+    /// Two values, and the orders for which the comparison holds.
+    Compare([Value; 2], &'static [Ordering]),
+    StartsWith([Value; 2]),
+    LikeRegex(Value, Regex),
+}
+
+const COMPARISONS: [(&str, &[Ordering]); 7] = [
+    ("==", &[Ordering::Equal]),
+    ("!=", &[Ordering::Less, Ordering::Greater]),
+    ("<>", &[Ordering::Less, Ordering::Greater]),
+    ("<=", &[Ordering::Less, Ordering::Equal]),
+    (">=", &[Ordering::Greater, Ordering::Equal]),
+    ("<", &[Ordering::Less]),
+    (">", &[Ordering::Greater]),
+];
+const SUMS: &[(char, Operation)] = &[('+', Numeric::plus), ('-', Numeric::minus)];
+const PRODUCTS: &[(char, Operation)] = &[('*', Numeric::times), ('/', Numeric::divided_by), ('%', Numeric::modulo)];
+const METHODS: [(&str, Method); 6] = [
+    ("type", Method::Type),
+    ("size", Method::Size),
+    ("double", Method::Double),
+    ("ceiling", Method::Ceiling),
+    ("floor", Method::Floor),
+    ("abs", Method::Abs),
+];
+
+pub(super) fn parse(text: &str) -> Result<Path> {
+    if text.trim().is_empty() {
+        return Err(refusal(
+            INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type jsonpath: \"{text}\""),
+        ));
+    }
+    let mut parser = Parser { rest: text.trim_start(), depth: 0, is_in_filter: false, is_in_subscript: false };
+    let is_strict = !parser.eat_word("lax") && parser.eat_word("strict");
+    let value = parser.disjunction()?;
+    if parser.rest.is_empty() { Ok(Path { is_strict, value }) } else { Err(parser.error()) }
+}
+
+struct Parser<'a> {
+    /// The text from the next token on.
+    rest: &'a str,
+    depth: usize,
+    is_in_filter: bool,
+    is_in_subscript: bool,
+}
+
+impl<'a> Parser<'a> {
+    fn take(&mut self, bytes: usize) -> &'a str {
+        let (taken, rest) = self.rest.split_at(bytes);
+        self.rest = rest.trim_start();
+        taken
+    }
+
+    fn eat(&mut self, mark: &str) -> bool {
+        self.rest.starts_with(mark) && !self.take(mark.len()).is_empty()
+    }
+
+    fn expect(&mut self, mark: &str) -> Result<()> {
+        if self.eat(mark) { Ok(()) } else { Err(self.error()) }
+    }
+
+    fn word(&self) -> &'a str {
+        let is_end = |next: char| next.is_whitespace() || "?%$.[]{}()|&!=<>@#,*:-+/\\\"".contains(next);
+        self.rest.split(is_end).next().unwrap_or_default()
+    }
+
+    fn eat_word(&mut self, word: &str) -> bool {
+        self.word().eq_ignore_ascii_case(word) && !self.take(word.len()).is_empty()
+    }
+
+    fn error(&self) -> DataFusionError {
+        let message = match (self.word(), self.rest.chars().next()) {
+            (_, None) => "syntax error at end of jsonpath input".to_owned(),
+            ("", Some(mark)) => format!("syntax error at or near \"{mark}\" of jsonpath input"),
+            (word, _) => format!("syntax error at or near \"{word}\" of jsonpath input"),
+        };
+        refusal(SYNTAX_ERROR, message)
+    }
+
+    fn deepen(&mut self) -> Result<()> {
+        self.depth += 1;
+        if self.depth > DEPTH_MAX { Err(refusal(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")) } else { Ok(()) }
+    }
+
+    fn predicate(&self, value: Value) -> Result<Predicate> {
+        if let Value::Predicate(predicate) = value { Ok(*predicate) } else { Err(self.error()) }
+    }
+
+    fn disjunction(&mut self) -> Result<Value> {
+        self.deepen()?;
+        self.joined("||", Predicate::Or, |parser| parser.joined("&&", Predicate::And, Self::condition))
+    }
+
+    fn joined(
+        &mut self,
+        mark: &str,
+        join: fn(Box<[Predicate; 2]>) -> Predicate,
+        operand: fn(&mut Self) -> Result<Value>,
+    ) -> Result<Value> {
+        let mut left = operand(self)?;
+        while self.eat(mark) {
+            self.deepen()?;
+            let depth = self.depth;
+            let right = operand(self)?;
+            left = Value::Predicate(Box::new(join(Box::new([self.predicate(left)?, self.predicate(right)?]))));
+            self.depth = depth;
+        }
+        Ok(left)
+    }
+
+    fn condition(&mut self) -> Result<Value> {
+        if self.eat("!") {
+            let inner = self.primary()?;
+            return Ok(Value::Predicate(Box::new(Predicate::Not(Box::new(self.predicate(inner)?)))));
+        }
+        let left = self.sum()?;
+        let predicate = if let Some((_, orders)) = COMPARISONS.iter().find(|(mark, _)| self.eat(mark)) {
+            Predicate::Compare([left, self.sum()?], orders)
+        } else if self.eat_word("starts") && self.eat_word("with") {
+            Predicate::StartsWith([left, self.primary()?])
+        } else if self.eat_word("like_regex") {
+            Predicate::LikeRegex(left, self.regex()?)
+        } else if self.eat_word("is") && self.eat_word("unknown") {
+            Predicate::IsUnknown(Box::new(self.predicate(left)?))
+        } else {
+            return Ok(left);
+        };
+        Ok(Value::Predicate(Box::new(predicate)))
+    }
+
+    fn regex(&mut self) -> Result<Regex> {
+        let (pattern, mut options) = (self.string()?, Options { stops_at_lines: true, ..Options::default() });
+        for flag in if self.eat_word("flag") { self.string()? } else { String::new() }.chars() {
+            match flag {
+                'i' => options.ignores_case = true,
+                's' => options.stops_at_lines = false,
+                'm' => options.anchors_at_lines = true,
+                'q' => options.is_literal = true,
+                'x' => return Err(refusal(FEATURE_NOT_SUPPORTED, "the flag \"x\" of like_regex is not supported")),
+                _ => return Err(refusal(SYNTAX_ERROR, "invalid input syntax for type jsonpath")),
+            }
+        }
+        Regex::try_new(&pattern, options)
+    }
+
+    fn sum(&mut self) -> Result<Value> {
+        self.arithmetic(SUMS, |parser| parser.arithmetic(PRODUCTS, Self::signed))
+    }
+
+    fn arithmetic(&mut self, all: &[(char, Operation)], operand: fn(&mut Self) -> Result<Value>) -> Result<Value> {
+        let mut left = operand(self)?;
+        while let Some((mark, operation)) = all.iter().find(|(mark, _)| self.eat(&mark.to_string())) {
+            self.deepen()?;
+            left = Value::Arithmetic(Box::new([left, operand(self)?]), *mark, *operation);
+        }
+        Ok(left)
+    }
+
+    fn signed(&mut self) -> Result<Value> {
+        if let Some(sign) = ['+', '-'].into_iter().find(|sign| self.eat(&sign.to_string())) {
+            self.deepen()?;
+            return Ok(Value::Signed(Box::new(self.signed()?), sign));
+        }
+        let mut value = self.primary()?;
+        while let Some(step) = self.step()? {
+            self.deepen()?;
+            value = Value::Step(Box::new(value), step);
+        }
+        Ok(value)
+    }
+
+    fn primary(&mut self) -> Result<Value> {
+        let misplaced = |message: &str| Err(refusal(SYNTAX_ERROR, message));
+        Ok(match self.rest.as_bytes() {
+            [b'(', ..] => self.parenthesized()?,
+            [b'"', ..] => Value::Constant(Item::Text(self.string()?)),
+            [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => self.number()?,
+            [b'$', ..] => self.variable()?,
+            [b'@', ..] if !self.is_in_filter => return misplaced("@ is not allowed in root expressions"),
+            _ if self.eat("@") => Value::Current,
+            _ if self.eat_word("last") => match self.is_in_subscript {
+                true => Value::Last,
+                false => return misplaced("LAST is allowed only in array subscripts"),
+            },
+            _ if self.eat_word("exists") => Value::Predicate(Box::new(Predicate::Exists(self.parenthesized()?))),
+            _ if self.eat_word("null") => Value::Constant(Item::Null),
+            _ if self.eat_word("true") => Value::Constant(Item::Bool(true)),
+            _ if self.eat_word("false") => Value::Constant(Item::Bool(false)),
+            _ => return Err(self.error()),
+        })
+    }
+
+    fn parenthesized(&mut self) -> Result<Value> {
+        self.expect("(")?;
+        let inner = self.disjunction()?;
+        self.expect(")").map(|()| inner)
+    }
+
+    fn variable(&mut self) -> Result<Value> {
+        self.rest = &self.rest[1..];
+        let is_named = self.rest.starts_with('"') || !self.word().is_empty();
+        self.take(0);
+        Ok(if is_named { Value::Variable(self.name()?) } else { Value::Root })
+    }
+
+    fn name(&mut self) -> Result<String> {
+        match self.word() {
+            "" => self.string(),
+            word => Ok(self.take(word.len()).to_owned()),
+        }
+    }
+
+    fn number(&mut self) -> Result<Value> {
+        let bytes = self.rest.as_bytes();
+        let after_digits = |from: usize| from + bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+        let mut end = after_digits(0);
+        if bytes.get(end) == Some(&b'.') {
+            end = after_digits(end + 1);
+        }
+        end = match bytes[end..] {
+            [b'e' | b'E', b'+' | b'-', ..] => after_digits(end + 2),
+            [b'e' | b'E', ..] => after_digits(end + 1),
+            _ => end,
+        };
+        let value = number(&self.rest[..end]).ok_or_else(|| self.error())?;
+        self.take(end);
+        Ok(Value::Constant(Item::Number(value)))
+    }
+
+    fn string(&mut self) -> Result<String> {
+        let mut characters = self.rest.strip_prefix('"').ok_or_else(|| self.error())?.chars();
+        let mut units: Vec<u16> = Vec::new();
+        loop {
+            let character = match characters.next().ok_or_else(|| self.error())? {
+                '"' => break,
+                '\\' => match characters.next().ok_or_else(|| self.error())? {
+                    mark @ ('u' | 'x') => {
+                        let digits: String = characters.by_ref().take(if mark == 'u' { 4 } else { 2 }).collect();
+                        units.push(u16::from_str_radix(&digits, 16).map_err(|_| self.error())?);
+                        continue;
+                    }
+                    other => "btnvfr".find(other).map_or(other, |place| char::from(8 + place as u8)),
+                },
+                other => other,
+            };
+            units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
+        }
+        let text = String::from_utf16(&units).ok().filter(|text| !text.contains('\0')).ok_or_else(|| self.error())?;
+        self.rest = characters.as_str().trim_start();
+        Ok(text)
+    }
+
+    fn step(&mut self) -> Result<Option<Step>> {
+        Ok(Some(if self.eat("?") {
+            let outer = std::mem::replace(&mut self.is_in_filter, true);
+            let condition = self.parenthesized()?;
+            self.is_in_filter = outer;
+            Step::Filter(Box::new(self.predicate(condition)?))
+        } else if self.eat("[") {
+            let step = if self.eat("*") { Step::Elements } else { self.subscripts()? };
+            self.expect("]").map(|()| step)?
+        } else if !self.eat(".") {
+            return Ok(None);
+        } else if self.eat("**") {
+            Step::Descendants(if self.eat("{") { self.levels()? } else { 0..=LAST_LEVEL })
+        } else if self.eat("*") {
+            Step::Members
+        } else {
+            self.member()?
+        }))
+    }
+
+    fn member(&mut self) -> Result<Step> {
+        let name = self.name()?;
+        if !self.eat("(") {
+            return Ok(Step::Member(Quoted::new(&name)));
+        }
+        match METHODS.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name)) {
+            Some((name, method)) => self.expect(")").map(|()| Step::Method(*method, name)),
+            None if ["datetime", "keyvalue"].contains(&name.to_ascii_lowercase().as_str()) => {
+                Err(refusal(FEATURE_NOT_SUPPORTED, format!("jsonpath item method .{name}() is not supported")))
+            }
+            None => Err(self.error()),
+        }
+    }
+
+    fn subscripts(&mut self) -> Result<Step> {
+        self.deepen()?;
+        let (outer, mut all) = (std::mem::replace(&mut self.is_in_subscript, true), Vec::new());
+        while all.is_empty() || self.eat(",") {
+            all.push((self.sum()?, self.eat_word("to").then(|| self.sum()).transpose()?));
+        }
+        self.is_in_subscript = outer;
+        Ok(Step::Subscripts(all))
+    }
+
+    fn levels(&mut self) -> Result<RangeInclusive<usize>> {
+        let level = |parser: &mut Self| match parser.eat_word("last") {
+            true => Ok(LAST_LEVEL),
+            false => parser.name()?.parse().map_err(|_| parser.error()),
+        };
+        let first = level(self)?;
+        let last = if self.eat_word("to") { level(self)? } else { first };
+        self.expect("}").map(|()| first..=last)
+    }
+}

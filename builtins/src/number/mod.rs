@@ -1,0 +1,36 @@
+//! Functions and arithmetic of integers, floats and numerics.
+//!
+//! Modules in order; each uses only those above it.
+
+pub mod arithmetic;
+pub mod numerics;
+pub mod decimals;
+mod approximations;
+mod powers;
+pub(crate) mod mathematics;
+pub(crate) mod numbers;
+pub(crate) mod rounding;
+mod scales;
+pub(crate) mod sizes;
+mod variances;
+pub mod width_bucket;
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::ScalarUDF;
+
+pub fn functions() -> Vec<Arc<ScalarUDF>> {
+    [
+        arithmetic::functions(),
+        numerics::functions(),
+        decimals::functions(),
+        mathematics::functions(),
+        numbers::functions(),
+        rounding::functions(),
+        scales::functions(),
+        sizes::functions(),
+        variances::functions(),
+        width_bucket::functions(),
+    ]
+    .concat()
+}

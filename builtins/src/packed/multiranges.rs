@@ -1,0 +1,117 @@
+//! Multiranges. A range may stand for either argument. Functions of the outer bounds alone use the range kernels, on
+//! `multirange_hull`.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, BinaryArray, BinaryBuilder, BooleanArray, ListBuilder};
+use datafusion::common::Result;
+use datafusion::logical_expr::ScalarUDF;
+use meridian_types::packed::multirange::Multirange;
+use meridian_types::packed::range::{Bound, Range, Side};
+
+use super::ranges::points;
+use super::{each, unpacked};
+use crate::form::Kind::{Any, Array, Bool, Byteas, Bytes};
+use crate::form::{Form, functions as of_forms};
+
+static FUNCTIONS: &[(&str, &[Form])] = &[
+    ("multirange_of", &[Form::repeated(&[Bytes], Bytes, union).total()]),
+    ("multirange_intersect", &[Form::new(&[Bytes, Bytes], Bytes, |of| operation(of, intersection)).total()]),
+    ("multirange_minus", &[Form::new(&[Bytes, Bytes], Bytes, |of| operation(of, difference)).total()]),
+    (
+        "multirange_contains",
+        &[Form::new(&[Bytes, Bytes], Bool, |of| is_empty(of, |a, b| difference(b, a), true)).total()],
+    ),
+    ("multirange_overlaps", &[Form::new(&[Bytes, Bytes], Bool, |of| is_empty(of, intersection, false)).total()]),
+    ("multirange_has", &[Form::new(&[Bytes, Any], Bool, have).total()]),
+    ("multirange_hull", &[Form::new(&[Bytes], Bytes, hulls).total()]),
+    ("multirange_ranges", &[Form::new(&[Bytes], Byteas, ranges).total()]),
+    (
+        "range_agg",
+        &[Form::new(&[Array], Bytes, |of| reduce(of, |all| Some(all.iter().flat_map(Multirange::ranges).collect())))
+            .total()],
+    ),
+    (
+        "range_intersect_agg",
+        &[Form::new(&[Array], Bytes, |of| reduce(of, |all| all.into_iter().reduce(|a, b| intersection(&a, &b))))
+            .total()],
+    ),
+];
+
+type Operation = fn(&Multirange, &Multirange) -> Multirange;
+
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
+    of_forms(FUNCTIONS)
+}
+
+fn at(column: &ArrayRef, row: usize) -> Result<Multirange> {
+    unpacked(column, row, Multirange::decode)
+}
+
+fn union(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    each::<BinaryArray, _>(columns, |row| {
+        let all = columns.iter().map(|column| at(column, row)).collect::<Result<Vec<_>>>()?;
+        Ok(Some(all.iter().flat_map(Multirange::ranges).collect::<Multirange>().encode()))
+    })
+}
+
+fn operation(columns: &[ArrayRef], result: Operation) -> Result<ArrayRef> {
+    each::<BinaryArray, _>(columns, |row| Ok(Some(result(&at(&columns[0], row)?, &at(&columns[1], row)?).encode())))
+}
+
+/// Whether the result's being empty equals `wanted`.
+fn is_empty(columns: &[ArrayRef], result: Operation, wanted: bool) -> Result<ArrayRef> {
+    each::<BooleanArray, _>(columns, |row| {
+        Ok(Some(result(&at(&columns[0], row)?, &at(&columns[1], row)?).bounds().is_empty() == wanted))
+    })
+}
+
+fn have(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let points = points(&columns[1])?;
+    each::<BooleanArray, _>(columns, |row| {
+        let (ranges, place) = (at(&columns[0], row)?, points[row].clone().map(|point| Bound::Finite(point, Side::At)));
+        Ok(place.map(|place| ranges.bounds().iter().any(|(lower, upper)| *lower <= place && place <= *upper)))
+    })
+}
+
+fn hulls(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    each::<BinaryArray, _>(columns, |row| {
+        let all = at(&columns[0], row)?;
+        let ends = all.bounds().first().zip(all.bounds().last());
+        Ok(Some(Range(ends.map(|(first, last)| (first.0.clone(), last.1.clone()))).encode()))
+    })
+}
+
+fn ranges(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let mut lists = ListBuilder::new(BinaryBuilder::new());
+    for bytes in columns[0].as_binary::<i32>() {
+        let all = bytes.and_then(Multirange::decode);
+        lists.append_option(all.as_ref().map(|all| all.ranges().map(|range| Some(range.encode()))));
+    }
+    Ok(Arc::new(lists.finish()))
+}
+
+/// The result of an aggregate from the array of its values. Only NULLs give NULL.
+fn reduce(columns: &[ArrayRef], result: fn(Vec<Multirange>) -> Option<Multirange>) -> Result<ArrayRef> {
+    each::<BinaryArray, _>(columns, |row| {
+        let values = columns[0].as_list::<i32>().value(row);
+        let all: Vec<_> = values.as_binary::<i32>().iter().flatten().filter_map(Multirange::decode).collect();
+        Ok(Some(all).filter(|all| !all.is_empty()).and_then(result).map(|whole| whole.encode()))
+    })
+}
+
+fn intersection(one: &Multirange, other: &Multirange) -> Multirange {
+    let (mut left, mut right, mut common) = (one.bounds(), other.bounds(), Vec::new());
+    while let ([a, after_a @ ..], [b, after_b @ ..]) = (left, right) {
+        common.push(Range::between((&b.0).max(&a.0).clone(), (&a.1).min(&b.1).clone()));
+        if a.1 < b.1 { left = after_a } else { right = after_b }
+    }
+    common.into_iter().collect()
+}
+
+fn difference(one: &Multirange, cut: &Multirange) -> Multirange {
+    let starts = cut.bounds().iter().map(|(_, upper)| upper.touching(Side::Above));
+    let ends = cut.bounds().iter().map(|(lower, _)| lower.touching(Side::Below));
+    let gaps = [Some(Bound::Least)].into_iter().chain(starts).zip(ends.chain([Some(Bound::Greatest)]));
+    intersection(one, &gaps.filter_map(|(start, end)| Some(Range::between(start?, end?))).collect())
+}

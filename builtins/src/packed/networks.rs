@@ -1,0 +1,136 @@
+//! inet and cidr (<https://www.postgresql.org/docs/15/functions-net.html>).
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Int32Array, Int64Array, StringArray};
+use arrow::datatypes::{Int32Type, Int64Type};
+use datafusion::common::Result;
+use datafusion::error::DataFusionError;
+use datafusion::logical_expr::ScalarUDF;
+use meridian_types::packed::network::Network;
+use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
+
+use super::{each, unpacked};
+use crate::failures::refusal;
+use crate::form::Kind::{BigInt, Bool, Bytes, Integer, Text};
+use crate::form::{Form, functions as of_forms};
+
+macro_rules! of_one {
+    ($gives:ident, $array:ty, $one:expr) => {
+        const { &[Form::new(&[Bytes], $gives, |columns| map::<$array, _>(columns, $one)).total()] }
+    };
+}
+
+macro_rules! of_two {
+    ($gives:ident, $array:ty, $one:expr) => {
+        const { &[Form::new(&[Bytes, Bytes], $gives, |columns| pairs::<$array, _>(columns, $one))] }
+    };
+}
+
+macro_rules! test {
+    ($holds:expr) => {
+        const { &[Form::new(&[Bytes, Bytes], Bool, |columns| tests(columns, $holds)).total()] }
+    };
+}
+
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
+    static MASKED: &[Form] = &[Form::new(&[Bytes, Integer], Bytes, with_mask)];
+    static ADD: &[Form] = &[Form::new(&[Bytes, BigInt], Bytes, |columns| moved(columns, 1))];
+    static SUBTRACT: &[Form] = &[
+        Form::new(&[Bytes, BigInt], Bytes, |columns| moved(columns, -1)),
+        Form::new(&[Bytes, Bytes], BigInt, |columns| pairs::<Int64Array, _>(columns, distance)),
+    ];
+    of_forms(&[
+        ("inet_host", of_one!(Text, StringArray, Network::host)),
+        ("inet_text", of_one!(Text, StringArray, |of| of.text(true))),
+        ("inet_family", of_one!(Integer, Int32Array, |of| if of.is_v6 { 6 } else { 4 })),
+        ("inet_masklen", of_one!(Integer, Int32Array, |of| i32::from(of.bits))),
+        ("inet_network", of_one!(Bytes, BinaryArray, |of| of.masked().encode())),
+        ("inet_broadcast", of_one!(Bytes, BinaryArray, |of| at(of, of.address | of.host_mask(), of.bits))),
+        ("inet_netmask", of_one!(Bytes, BinaryArray, |of| at(of, !of.host_mask(), of.width()))),
+        ("inet_hostmask", of_one!(Bytes, BinaryArray, |of| at(of, of.host_mask(), of.width()))),
+        ("inet_not", of_one!(Bytes, BinaryArray, |of| at(of, !of.address, of.bits))),
+        ("inet_and", of_two!(Bytes, BinaryArray, |a, b| combined(a, b, a.address & b.address, "AND"))),
+        ("inet_or", of_two!(Bytes, BinaryArray, |a, b| combined(a, b, a.address | b.address, "OR"))),
+        ("inet_merge", of_two!(Bytes, BinaryArray, merged)),
+        ("inet_same_family", test!(|a, b| a.is_v6 == b.is_v6)),
+        ("inet_contains", test!(|a, b| a.covers(b) && a.bits < b.bits)),
+        ("inet_covers", test!(Network::covers)),
+        ("inet_overlaps", test!(|a, b| a.covers(b) || b.covers(a))),
+        ("inet_set_masklen", MASKED),
+        ("inet_add", ADD),
+        ("inet_subtract", SUBTRACT),
+    ])
+}
+
+fn network(column: &ArrayRef, row: usize) -> Result<Network> {
+    unpacked(column, row, Network::decode)
+}
+
+fn map<A, T>(columns: &[ArrayRef], one: fn(Network) -> T) -> Result<ArrayRef>
+where
+    A: Array + FromIterator<Option<T>> + 'static,
+{
+    each::<A, T>(columns, |row| network(&columns[0], row).map(one).map(Some))
+}
+
+fn pairs<A, T>(columns: &[ArrayRef], one: impl Fn(Network, Network) -> Result<T>) -> Result<ArrayRef>
+where
+    A: Array + FromIterator<Option<T>> + 'static,
+{
+    each::<A, T>(columns, |row| one(network(&columns[0], row)?, network(&columns[1], row)?).map(Some))
+}
+
+fn tests(columns: &[ArrayRef], holds: fn(Network, Network) -> bool) -> Result<ArrayRef> {
+    pairs::<BooleanArray, _>(columns, |one, other| Ok(holds(one, other)))
+}
+
+/// The bytes of another address of the same family.
+fn at(family: Network, address: u128, bits: u8) -> Vec<u8> {
+    Network { address: address & family.all_ones(), bits, ..family }.encode()
+}
+
+fn check_family(one: Network, other: Network, verb: &str) -> Result<()> {
+    if one.is_v6 == other.is_v6 {
+        return Ok(());
+    }
+    Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot {verb} inet values of different sizes")))
+}
+
+fn combined(one: Network, other: Network, address: u128, verb: &str) -> Result<Vec<u8>> {
+    check_family(one, other, verb).map(|()| at(one, address, one.bits.max(other.bits)))
+}
+
+fn merged(one: Network, other: Network) -> Result<Vec<u8>> {
+    if one.is_v6 != other.is_v6 {
+        return Err(refusal(INVALID_PARAMETER_VALUE, "cannot merge addresses from different families"));
+    }
+    let common = (one.address ^ other.address).leading_zeros() as u8 - (128 - one.width());
+    Ok(Network { bits: common.min(one.bits).min(other.bits), ..one }.masked().encode())
+}
+
+fn with_mask(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    each::<BinaryArray, _>(columns, |row| {
+        let (of, wanted) = (network(&columns[0], row)?, columns[1].as_primitive::<Int32Type>().value(row));
+        let bits = if wanted == -1 { Some(of.width()) } else { u8::try_from(wanted).ok() };
+        let invalid = || refusal(INVALID_PARAMETER_VALUE, format!("invalid mask length: {wanted}"));
+        Ok(Some(at(of, of.address, bits.filter(|bits| *bits <= of.width()).ok_or_else(invalid)?)))
+    })
+}
+
+fn moved(columns: &[ArrayRef], sign: i128) -> Result<ArrayRef> {
+    each::<BinaryArray, _>(columns, |row| {
+        let (of, step) = (network(&columns[0], row)?, columns[1].as_primitive::<Int64Type>().value(row));
+        let address = of.address.checked_add_signed(sign * i128::from(step)).filter(|sum| *sum <= of.all_ones());
+        Ok(Some(at(of, address.ok_or_else(out_of_range)?, of.bits)))
+    })
+}
+
+fn distance(one: Network, other: Network) -> Result<i64> {
+    check_family(one, other, "subtract")?;
+    i64::try_from(one.address.wrapping_sub(other.address).cast_signed()).map_err(|_| out_of_range())
+}
+
+fn out_of_range() -> DataFusionError {
+    refusal(NUMERIC_VALUE_OUT_OF_RANGE, "result is out of range")
+}
