@@ -8,7 +8,8 @@ use tokio::time::sleep;
 use tokio_postgres::Client;
 
 use crate::backup::{CREATE_TABLE, check_count, load};
-use crate::ingest::{self, CREATE_HYPERTABLE, Error};
+use crate::error::Error;
+use crate::ingest::{self, CREATE_HYPERTABLE};
 use crate::process::{self, Node};
 use crate::report::Figure;
 

@@ -15,7 +15,8 @@ use tokio::time::{sleep, sleep_until};
 use tokio_postgres::Client;
 
 use crate::compress;
-use crate::ingest::{self, CREATE_HYPERTABLE, Error};
+use crate::error::Error;
+use crate::ingest::{self, CREATE_HYPERTABLE};
 use crate::process::{self, Node};
 use crate::report::{Figure, percentile};
 use crate::tsbs::STEP_SECONDS;

@@ -15,7 +15,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::start::Start;
 use meridian_proto::{ChunkId, ColumnId, Epoch, Incarnation, NodeId, Slot, SqlType, TableId, TimeUs};
 
-use crate::ingest::Error;
+use crate::error::Error;
 use crate::report::Figure;
 
 const SLOTS: u32 = 4096;

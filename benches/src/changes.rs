@@ -7,7 +7,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use tokio_postgres::Client;
 
-use crate::ingest::{self, Error, Ingest, Method};
+use crate::error::Error;
+use crate::ingest::{self, Ingest, Method};
 use crate::report::{Figure, percentile};
 use crate::tsbs::{Generator, Workload};
 use crate::{compress, drivers};

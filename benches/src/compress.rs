@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use tokio_postgres::Client;
 
-use crate::ingest::Error;
+use crate::error::Error;
 use crate::report::Figure;
 
 const SETTINGS: &str = "ALTER TABLE cpu SET (timescaledb.compress, timescaledb.compress_segmentby = 'hostname', \

@@ -5,7 +5,7 @@ use std::time::Instant;
 use bytes::{BufMut, Bytes, BytesMut};
 use postgres_protocol::message::frontend;
 
-use crate::ingest::Error;
+use crate::error::Error;
 use crate::reader::Reader;
 use crate::tsbs::{Generator, METRICS, START_SECONDS, STEP_SECONDS, TAGS};
 

@@ -6,7 +6,8 @@ use std::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::ingest::{Error, connect};
+use crate::error::Error;
+use crate::ingest::connect;
 use crate::report::Figure;
 
 /// Runs of a statement, of which the fastest counts.

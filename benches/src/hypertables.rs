@@ -7,7 +7,7 @@ use futures::StreamExt;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
-use crate::ingest::Error;
+use crate::error::Error;
 use crate::report::{Figure, percentile};
 
 const START: &str = "timestamptz '2024-01-01 00:00Z'";

@@ -9,11 +9,9 @@ use futures::future::try_join_all;
 use tokio_postgres::{Client, NoTls};
 
 use crate::drivers;
+use crate::error::Error;
 use crate::report::Figure;
 use crate::tsbs::{Generator, METRICS, Workload};
-
-/// Any failure ends the measurement.
-pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
 pub const CREATE_HYPERTABLE: &str = "SELECT create_hypertable('cpu', 'time', 'hostname', 16)";
 /// Size of a COPY message.

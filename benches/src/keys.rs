@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use tokio_postgres::Client;
 
-use crate::ingest::{self, Error};
+use crate::error::Error;
+use crate::ingest;
 use crate::report::{Figure, percentile};
 
 /// The small table has this part of the large one's rows.

@@ -15,7 +15,8 @@ use meridian_proto::{Incarnation, NodeId, Slot, TableId, TimeUs};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use crate::ingest::{Error, connect};
+use crate::error::Error;
+use crate::ingest::connect;
 use crate::process::{Node, sibling};
 use crate::report::{Figure, percentile};
 

@@ -12,13 +12,14 @@
 //! `scale` measures the costs that must not grow with slots, chunks or tables, and `tier` the scans of tiered chunks.
 //! `repair` runs many data nodes, and loses one.
 
+pub mod error;
 pub mod digest;
 pub mod report;
 pub mod tsbs;
 
+pub mod reader;
 pub mod drivers;
 pub mod ingest;
-pub mod reader;
 pub mod compress;
 pub mod changes;
 pub mod hypertables;

@@ -9,7 +9,8 @@ use benches::archive::{self, ArchiveBench};
 use benches::backup::{self, Backups};
 #[cfg(feature = "engine")]
 use benches::engine;
-use benches::ingest::{Error, Ingest, Method};
+use benches::error::Error;
+use benches::ingest::{Ingest, Method};
 use benches::mixed::Mixed;
 use benches::repair::{self, Repair};
 use benches::scale::{self, Scale};

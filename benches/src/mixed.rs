@@ -12,7 +12,8 @@ use futures::future::try_join_all;
 use tokio::sync::mpsc;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use crate::ingest::{Error, Ingest, Method, connect};
+use crate::error::Error;
+use crate::ingest::{Ingest, Method, connect};
 use crate::report::{Figure, percentile};
 use crate::tsbs::{Generator, METRICS, Workload, time_text};
 use crate::{compress, ingest};

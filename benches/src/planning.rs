@@ -12,7 +12,8 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row, SimpleQueryMessage, Statement};
 
 use crate::digest::Digest;
-use crate::ingest::{Error, connect};
+use crate::error::Error;
+use crate::ingest::connect;
 use crate::report::{Figure, percentile};
 use crate::tsbs::{START_SECONDS, STEP_SECONDS, Workload, time_text};
 

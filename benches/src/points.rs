@@ -8,7 +8,7 @@ use meridian_client::Client;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::ingest::Error;
+use crate::error::Error;
 use crate::report::{Figure, percentile};
 use crate::tsbs::{HostRows, METRICS, TAGS, Workload};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio_postgres::NoTls;
 
-use crate::ingest::Error;
+use crate::error::Error;
 use crate::report::Figure;
 
 const ANY_PORT: &str = "127.0.0.1:0";

@@ -4,7 +4,7 @@
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::ingest::Error;
+use crate::error::Error;
 use crate::reader::Reader;
 use crate::report::{Figure, percentile};
 use crate::tsbs::{METRICS, STEP_SECONDS, Workload, time_text};

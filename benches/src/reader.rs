@@ -12,7 +12,7 @@ use postgres_protocol::message::frontend;
 use tokio_postgres::Config;
 use tokio_postgres::config::Host;
 
-use crate::ingest::Error;
+use crate::error::Error;
 
 /// Length of a message's head: its kind and its length.
 const HEAD_BYTES: usize = 5;

@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use tokio_postgres::Client;
 
-use crate::ingest::{Error, connect};
+use crate::error::Error;
+use crate::ingest::connect;
 use crate::process::{Node, sibling};
 use crate::report::{Figure, percentile};
 

@@ -6,7 +6,8 @@ use futures::TryStreamExt;
 use meridian_client::arrow::array::{RecordBatch, make_builder};
 use meridian_client::{Client, Row, WriterOptions, v1};
 
-use crate::ingest::{CREATE_HYPERTABLE, Error};
+use crate::error::Error;
+use crate::ingest::CREATE_HYPERTABLE;
 use crate::report::{Figure, percentile};
 use crate::tsbs::{HostRows, METRICS, Workload};
 

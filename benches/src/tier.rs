@@ -10,7 +10,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_postgres::Client;
 
-use crate::ingest::{Error, connect};
+use crate::error::Error;
+use crate::ingest::connect;
 use crate::process::{Node, sibling};
 use crate::report::{Figure, percentile};
 

@@ -2,8 +2,8 @@
 
 use arrow::datatypes::IntervalMonthDayNano;
 
-use crate::catalog::{Node, NodeState};
 use crate::ids::{DatabaseId, Incarnation, JobId, NodeId, RoleId, TableId};
+use crate::node::{Node, NodeState};
 use crate::time::TimeUs;
 
 /// Id of the first job. TimescaleDB keeps lower ids for jobs of its own.

@@ -14,8 +14,8 @@ mod telemetry;
 mod output;
 mod import;
 mod load;
-mod cli;
 mod demo;
+mod cli;
 
 use std::process::ExitCode;
 

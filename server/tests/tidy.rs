@@ -183,17 +183,12 @@ const UPSTREAM: &[&str] = &[
 /// Directories with modules that use one another in a circle, and those modules. The list may only shrink: a module
 /// that has left its circle must be taken out, and none is added.
 const CIRCLES: &[(&str, &[&str])] = &[
-    ("benches/src", &["drivers", "ingest", "reader"]),
-    ("datanode/engine/src/shard", &["budget", "unread"]),
-    ("planner/catalog/src", &["system", "timescale"]),
-    ("planner/session/src/ddl", &["alter_column", "create_table"]),
-    ("planner/session/src/ddl", &["dependents", "objects"]),
-    ("planner/session/src/dml", &["constraint_checker", "table_writer", "update_delete"]),
+    // `Session` owns the state of the others, which add methods to it. Statements run routines, which run statements.
     ("planner/session/src", &["ddl", "dispatch", "dml", "query", "routines", "session", "settings", "transaction"]),
-    ("planner/session/src/transaction", &["open", "savepoints"]),
-    ("planner/syntax/src", &["calls", "parse", "routines", "statement", "statements"]),
-    ("proto/src", &["catalog", "command", "job", "workspace"]),
-    ("server/src", &["cli", "demo"]),
+    // Recursive types: DO is a `Statement` with a `Program`, which holds statements. Parsers define its other parts.
+    ("planner/syntax/src", &["routines", "statement", "statements"]),
+    // Recursive types: a `Workspace` is a `CatalogObject` that holds commands, and a `Command` can hold such objects.
+    ("proto/src", &["catalog", "command", "workspace"]),
 ];
 
 const LINES_MAX: usize = 1000;

@@ -28,7 +28,7 @@ use pco::ChunkConfig;
 use super::data::{Texts, Values, columns};
 use super::gorilla;
 use super::memory::best_of;
-use crate::ingest::Error;
+use crate::error::Error;
 use crate::report::Figure;
 use crate::tsbs::Workload;
 

@@ -13,7 +13,7 @@ use std::future::Future;
 
 use meridian_engine::pace::event_loop::{EventLoop, LoopChoice};
 
-use crate::ingest::Error;
+use crate::error::Error;
 
 /// Runs a measurement on this thread, on the same kind of executor as a shard has.
 fn on_executor<T>(measure: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {

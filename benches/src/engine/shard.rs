@@ -25,7 +25,7 @@ use meridian_proto::{
 use super::data::{HOSTNAME, TIME, USAGE_USER, batches, schema, time_of};
 use super::memory::Limits;
 use super::on_executor;
-use crate::ingest::Error;
+use crate::error::Error;
 use crate::report::Figure;
 use crate::tsbs::{HostRows, Workload};
 

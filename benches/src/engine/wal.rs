@@ -17,7 +17,7 @@ use meridian_proto::{ClusterId, NodeId, ShardId};
 use super::data::batches;
 use super::on_executor;
 use super::shard::{Producer, TestChunk};
-use crate::ingest::Error;
+use crate::error::Error;
 use crate::report::{Figure, percentile};
 use crate::tsbs::Workload;
 

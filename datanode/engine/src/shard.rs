@@ -4,6 +4,7 @@
 //! A write becomes a record in `write`. `drive` hands the record to the group commit (`commit`) and to the other
 //! replicas (`outbox`). Once it is acknowledged, `apply` puts its rows into the memtable and answers the caller.
 
+mod unread;
 mod budget;
 mod due;
 mod footprints;
@@ -57,7 +58,6 @@ mod difference;
 mod key_search;
 mod series_survey;
 mod sorted;
-mod unread;
 
 mod ends;
 
@@ -98,7 +98,7 @@ use crate::scan::Scan;
 use crate::wal::Wal;
 
 pub use self::arbitrary::{log_arbitrary, manifest_arbitrary};
-pub use self::budget::{Permit, ScanMemory};
+pub use self::budget::{Permit, ScanMemory, Unread};
 pub use self::capture::{Capture, ChunkForm, ImageFacts, SegmentBytes};
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};
 pub use self::copy::{ChunkCopy, CopyPart};
@@ -113,7 +113,6 @@ pub use self::restore::{Image, ImagePart};
 pub use self::sorted::{SortedScan, SortedStream};
 pub use self::stream::ScanStream;
 pub use self::tier::TierOutcome;
-pub use self::unread::Unread;
 pub use self::write::AppendedWrite;
 
 /// Shares of the core for the commit loop, for flushes and for rewrites. Requests run in the queue of their caller,

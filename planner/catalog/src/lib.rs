@@ -24,6 +24,7 @@ mod row_security;
 pub mod timescale;
 mod sequence_functions;
 pub mod system;
+mod maintenance;
 mod providers;
 pub mod definition_printer;
 mod prepared_types;

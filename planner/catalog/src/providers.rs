@@ -23,14 +23,15 @@ use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use sqlparser::ast;
 
+use crate::maintenance;
 use crate::relation::Relation;
 use crate::routines::function::{Host, described, kernel_of};
 use crate::statement_catalog::StatementCatalog;
 use crate::system::{PG_CATALOG, StatementObjects, is_system_name, system_table};
+use crate::timescale::catalog_functions;
 use crate::timescale::catalog_tables::{TIMESCALEDB_CATALOG, catalog_view, has_catalog_views};
 use crate::timescale::cluster_views::cluster_view;
 use crate::timescale::information::{TIMESCALEDB_INFORMATION, check_provided, information_table};
-use crate::timescale::{catalog_functions, maintenance};
 use crate::virtual_table::VirtualTable;
 use crate::{sequence_functions, system};
 

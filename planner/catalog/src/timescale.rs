@@ -11,4 +11,3 @@ pub(crate) mod cluster_views;
 mod settings_views;
 pub(crate) mod catalog_tables;
 pub(crate) mod information;
-pub(crate) mod maintenance;

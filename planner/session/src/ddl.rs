@@ -3,9 +3,11 @@
 
 mod constraints;
 mod in_sync_min;
+mod column_names;
 mod create_table;
 mod missing_value;
 mod alter_column;
+mod object_kinds;
 mod dependents;
 mod definitions;
 mod code_expressions;

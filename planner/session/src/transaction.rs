@@ -1,6 +1,7 @@
 //! The open transaction of a session: its snapshot, its writes, its DDL, and its end.
 
 pub(crate) mod seals;
+pub(crate) mod saved_state;
 pub(crate) mod open;
 pub(crate) mod pending_ddl;
 pub(crate) mod savepoints;

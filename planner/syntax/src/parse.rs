@@ -21,14 +21,13 @@ use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
 use crate::name::{Name, identifier, object_name};
 use crate::routines::statement::{Call, CodeStatement, ROUTINE_WORDS};
 use crate::statement::{
-    CreateObject, CreateTableAs, DropObjects, Dropped, Isolation, NewObject, OnCommit, Query, SetValue, Statement,
-    TransactionModes,
+    CreateObject, CreateTableAs, Declare, DropObjects, Dropped, NewObject, OnCommit, Query, Statement,
 };
 use crate::statements::columns::user_type;
 use crate::statements::compression_settings::alter_table;
 use crate::statements::continuous::{is_about_aggregate, materialized_view};
 use crate::statements::copy::parse_copy;
-use crate::statements::cursors::{close, declare, fetch};
+use crate::statements::cursors::{close, fetch};
 use crate::statements::definitions::{alter_object, changes_owner, comment_on, create_type};
 use crate::statements::discard::discard;
 use crate::statements::domains::create_domain;
@@ -40,6 +39,7 @@ use crate::statements::policies::parse_policy;
 use crate::statements::prepare::PreparedBody;
 use crate::statements::repeated::{ShapeLookup, read_directly, with_shape};
 use crate::statements::savepoints::{release, rollback_to, savepoint};
+use crate::statements::set::{parameter_name, set, single_value, transaction_modes};
 use crate::statements::vacuum::{cluster, reindex, vacuum};
 use crate::statements::views::{alter_as_table, create_view};
 use crate::statements::{alter_table, create_table, databases, roles, sequences, tuning, update_delete, writes};
@@ -47,6 +47,9 @@ use crate::tokens::{Cursor, TextPosition, split, syntax_error, tokenize};
 use crate::trees::{parse_client_query, parse_query, parse_sql, parser_error};
 use crate::types::sql_type;
 use crate::unbuilt::{unbuilt, unbuilt_statement};
+
+/// The cursor of `pg_dump --inserts`. Its ONLY is ignored, since a dump has no chunks and would lack their rows.
+const DUMP_CURSOR: &str = "_pg_dump_cursor";
 
 /// Parses a text with any number of statements.
 pub fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
@@ -206,7 +209,7 @@ fn dropped(cursor: &Cursor) -> Option<Dropped> {
 }
 
 /// Parses a query within another statement, up to its end.
-pub(crate) fn parse_query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn parse_query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     match cursor.peek() {
         Some(Token::LParen) => query_statement(cursor),
         _ if ["select", "values", "with", "table"].iter().any(|word| cursor.is_word(word)) => query_statement(cursor),
@@ -429,37 +432,6 @@ fn transaction(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
     }
 }
 
-fn transaction_modes(cursor: &mut Cursor) -> Result<TransactionModes, SqlError> {
-    let mut modes = TransactionModes::default();
-    while !cursor.is_end() {
-        if cursor.eat_words(&["isolation", "level"]) {
-            modes.isolation = Some(isolation(cursor)?);
-        } else if cursor.eat_words(&["read", "only"]) {
-            modes.read_only = Some(true);
-        } else if cursor.eat_words(&["read", "write"]) {
-            modes.read_only = Some(false);
-        } else if modes.as_of.is_none() && cursor.eat_words(&["as", "of", "system", "time"]) {
-            modes.as_of = Some(cursor.string().ok_or_else(|| cursor.error())?);
-        } else if cursor.eat_words(&["not", "deferrable"]) || cursor.eat_word("deferrable") {
-        } else {
-            return Err(cursor.error());
-        }
-        let _ = cursor.eat(&Token::Comma);
-    }
-    Ok(modes)
-}
-
-fn isolation(cursor: &mut Cursor) -> Result<Isolation, SqlError> {
-    let levels: [(&[&str], Isolation); 4] = [
-        (&["read", "uncommitted"], Isolation::ReadUncommitted),
-        (&["read", "committed"], Isolation::ReadCommitted),
-        (&["repeatable", "read"], Isolation::RepeatableRead),
-        (&["serializable"], Isolation::Serializable),
-    ];
-    let found = levels.iter().find(|(words, _)| cursor.eat_words(words));
-    found.map(|(_, level)| *level).ok_or_else(|| cursor.error())
-}
-
 fn parameter(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
     cursor.skip(1);
     match word {
@@ -479,149 +451,6 @@ fn parameter(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
             Ok(Statement::Reset { name })
         }
         _ => discard(cursor),
-    }
-}
-
-/// A parameter's name in lower case. Names of several words, such as TIME ZONE, are translated to the parameter's real
-/// name.
-pub(crate) fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
-    if cursor.eat_words(&["time", "zone"]) {
-        return Ok("timezone".to_owned());
-    }
-    if cursor.eat_words(&["transaction", "isolation", "level"]) {
-        return Ok("transaction_isolation".to_owned());
-    }
-    if cursor.eat_words(&["session", "authorization"]) {
-        return Ok("session_authorization".to_owned());
-    }
-    let mut name = cursor.identifier()?;
-    while cursor.eat(&Token::Period) {
-        name = format!("{name}.{}", cursor.identifier()?);
-    }
-    Ok(name)
-}
-
-pub(crate) fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    if cursor.eat_words(&["session", "characteristics", "as", "transaction"]) {
-        let modes = transaction_modes(cursor)?;
-        if modes.as_of.is_some() {
-            return Err(SqlError::new(SYNTAX_ERROR, "AS OF SYSTEM TIME cannot be set for a whole session"));
-        }
-        return Ok(Statement::SetTransaction { modes, session: true });
-    }
-    let local = cursor.eat_word("local");
-    let _ = !local && cursor.is_word("session") && !cursor.is_word_at(1, "authorization") && cursor.eat_word("session");
-    if cursor.eat_word("transaction") {
-        if cursor.eat_word("snapshot") {
-            let id = cursor.string().ok_or_else(|| cursor.error())?;
-            return cursor.expect_end().map(|()| Statement::ImportSnapshot { id });
-        }
-        return Ok(Statement::SetTransaction { modes: transaction_modes(cursor)?, session: false });
-    }
-    if cursor.eat_words(&["time", "zone"]) {
-        return set_time_zone(cursor, local);
-    }
-    if cursor.eat_word("schema") {
-        let schema = cursor.string().ok_or_else(|| cursor.error())?;
-        cursor.expect_end()?;
-        let value = SetValue::Value(meridian_hyperfunctions::quote_identifier(&schema));
-        return Ok(Statement::Set { name: "search_path".to_owned(), value, local });
-    }
-    if cursor.eat_word("names") {
-        let value = cursor.string().map_or(SetValue::Default, SetValue::Value);
-        let _ = cursor.eat_word("default");
-        cursor.expect_end()?;
-        return Ok(Statement::Set { name: "client_encoding".to_owned(), value, local });
-    }
-    if cursor.is_word("constraints") {
-        return crate::statements::constraints::set_constraints(cursor);
-    }
-    if cursor.is_word("role") && !cursor.is_word_at(1, "to") {
-        cursor.skip(1);
-        let _ = cursor.eat(&Token::Eq);
-        let value = set_value(cursor)?;
-        cursor.expect_end()?;
-        return Ok(Statement::Set { name: "role".to_owned(), value, local });
-    }
-    if cursor.eat_word("authorization") || cursor.eat_words(&["session", "authorization"]) {
-        let value = set_value(cursor)?;
-        cursor.expect_end()?;
-        return Ok(Statement::Set { name: "session_authorization".to_owned(), value, local });
-    }
-    let name = parameter_name(cursor)?;
-    let value = assigned_value(cursor)?;
-    cursor.expect_end()?;
-    Ok(Statement::Set { name, value, local })
-}
-
-/// `TO value` or `= value`.
-fn assigned_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
-    if !cursor.eat(&Token::Eq) {
-        cursor.expect_word("to")?;
-    }
-    set_value(cursor)
-}
-
-fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError> {
-    let value = if cursor.eat_word("local") || cursor.eat_word("default") {
-        SetValue::Default
-    } else if cursor.eat_word("interval") {
-        let text = cursor.string().ok_or_else(|| cursor.error())?;
-        let number = text.trim().parse::<f64>().ok();
-        let hours = if cursor.eat_word("minute") || cursor.eat_words(&["hour", "to", "minute"]) {
-            hours_east(&text).or(number.map(|minutes| minutes.trunc() / 60.0))
-        } else if !cursor.eat_words(&["hour", "to", "second"]) && cursor.eat_word("hour") {
-            hours_east(&text).or(number).map(f64::trunc)
-        } else {
-            hours_east(&text)
-        };
-        SetValue::Value(hours.map_or(text, |hours| hours.to_string()))
-    } else {
-        set_value(cursor)?
-    };
-    cursor.expect_end()?;
-    Ok(Statement::Set { name: "timezone".to_owned(), value, local })
-}
-
-/// The hours of an interval such as `-08:00`. As the name of a zone, the same text would count westwards.
-fn hours_east(interval: &str) -> Option<f64> {
-    let mut parts = interval.trim().split(':').map(|part| part.parse::<f64>().ok());
-    let (hours, minutes) = (parts.next()??, parts.next()??);
-    Some(hours + (minutes / 60.0).copysign(hours))
-}
-
-/// Parses a single value, or a list, which becomes one text with commas as in PostgreSQL.
-fn set_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
-    if cursor.is_word("default") {
-        cursor.skip(1);
-        return Ok(SetValue::Default);
-    }
-    let mut values = Vec::new();
-    loop {
-        values.push(single_value(cursor)?);
-        if !cursor.eat(&Token::Comma) {
-            return Ok(SetValue::Value(values.join(", ")));
-        }
-    }
-}
-
-fn single_value(cursor: &mut Cursor) -> Result<String, SqlError> {
-    if let Some(text) = cursor.string() {
-        return Ok(text);
-    }
-    let sign = if cursor.eat(&Token::Minus) { "-" } else { "" };
-    let _ = sign.is_empty() && cursor.eat(&Token::Plus);
-    match cursor.peek() {
-        Some(Token::Number(number, _)) => {
-            cursor.skip(1);
-            Ok(format!("{sign}{number}"))
-        }
-        Some(Token::Word(word)) if sign.is_empty() => {
-            let quoted = word.quote_style.is_some();
-            cursor.skip(1);
-            Ok(if quoted { format!("\"{}\"", word.value) } else { word.value.to_lowercase() })
-        }
-        _ => Err(cursor.error()),
     }
 }
 
@@ -700,6 +529,49 @@ fn prepared_body(cursor: &Cursor, declared: Vec<ast::DataType>) -> Result<Option
     Ok(Some(Arc::new(PreparedBody { user_types, tree, text: cursor.rest_text().to_owned() })))
 }
 
+/// `DECLARE name [BINARY] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`
+fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let name = cursor.identifier()?;
+    let mut scrolls = false;
+    loop {
+        if cursor.eat_words(&["no", "scroll"]) || cursor.eat_word("insensitive") || cursor.eat_word("asensitive") {
+        } else if cursor.eat_word("scroll") {
+            scrolls = true;
+        } else if cursor.is_word("binary") {
+            return Err(SqlError::unsupported("DECLARE ... BINARY CURSOR is not supported")
+                .with_hint("Ask for binary values in the extended protocol."));
+        } else {
+            break;
+        }
+    }
+    cursor.expect_word("cursor")?;
+    let holds = cursor.eat_words(&["with", "hold"]);
+    let _ = !holds && cursor.eat_words(&["without", "hold"]);
+    cursor.expect_word("for")?;
+    if name == DUMP_CURSOR {
+        let kept = cursor.rest().iter().enumerate().filter(|(at, _)| !cursor.is_word_at(*at, "only"));
+        let tokens: Vec<_> = kept.map(|(_, token)| token.clone()).collect();
+        let query = Query::of_tree(parse_query(cursor.text, &tokens)?);
+        return Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()));
+    }
+    match parse_query_statement(cursor)? {
+        Statement::Query(query) => Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into())),
+        Statement::LockingQuery(ref locking) | Statement::Steps(ref locking)
+            if let ast::Statement::Query(tree) = locking.tree()?
+                && !writes::has_write(tree) =>
+        {
+            if (holds || scrolls) && !tree.locks.is_empty() {
+                return Err(SqlError::unsupported("a cursor with FOR UPDATE cannot have SCROLL or WITH HOLD"));
+            }
+            let query = Query::of_tree(tree.clone().into());
+            Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()))
+        }
+        Statement::Refused(error) => Err(error),
+        _ => Err(SqlError::unsupported("DECLARE CURSOR for this statement is not supported")),
+    }
+}
+
 fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let is_list = cursor.peek() == Some(&Token::LParen)
@@ -748,6 +620,7 @@ mod tests {
     use meridian_pgtypes::copy::{CopyFormat, CopyHeader};
 
     use super::*;
+    use crate::statement::{Isolation, SetValue, TransactionModes};
     use crate::statements::explain::ExplainFormat;
     use crate::statements::insert::InsertSource;
     use crate::trees::parse_expression;

@@ -1,12 +1,13 @@
 //! The parsers of statements, one file for each family.
 
 pub mod explain;
+pub mod indexes;
+pub mod constraints;
+pub(crate) mod set;
 pub mod roles;
 pub mod databases;
 pub(crate) mod tuning;
 pub mod sequences;
-pub mod indexes;
-pub mod constraints;
 pub mod columns;
 pub mod in_sync_min;
 pub mod alter_table;

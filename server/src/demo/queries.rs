@@ -7,8 +7,8 @@ use serde_json::Value;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::sql_error;
-use crate::cli::table::Table;
 use crate::failure::Failure;
+use crate::output::table::Table;
 
 pub struct Query {
     pub title: &'static str,

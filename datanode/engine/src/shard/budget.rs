@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use meridian_proto::Refusal;
 
-use super::unread::{Unread, UnreadScans};
+use super::unread::UnreadScans;
 use crate::pace::wait_at_most;
 use crate::pace::{Signal, executor};
 
@@ -127,14 +127,10 @@ impl ScanMemory {
         Unread { memory: Rc::clone(self), number }
     }
 
-    pub(super) fn end_unread(&self, number: u64) {
+    fn end_unread(&self, number: u64) {
         self.budget.unread.remove(number);
         self.unread.set(None);
         self.budget.change(0, self.bytes.get());
-    }
-
-    pub(super) fn unread_scans(&self) -> &UnreadScans {
-        &self.budget.unread
     }
 
     fn change(&self, less: usize, more: usize) {
@@ -166,6 +162,25 @@ struct Waiting<'a>(&'a Cell<usize>);
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
+    }
+}
+
+/// One scan, for as long as nobody reads its results.
+pub struct Unread {
+    memory: Rc<ScanMemory>,
+    number: u64,
+}
+
+impl Unread {
+    /// Resolves when unread scans use too much memory and this one uses the most.
+    pub async fn given_up(&self) {
+        self.memory.budget.unread.given_up(self.number).await;
+    }
+}
+
+impl Drop for Unread {
+    fn drop(&mut self) {
+        self.memory.end_unread(self.number);
     }
 }
 

@@ -4,10 +4,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use super::budget::ScanMemory;
 use crate::pace::{Signal, executor};
 
 /// Memory limit of unread scans, as a multiple of the limit for scans that are read.
@@ -29,12 +27,6 @@ pub struct UnreadScans {
 struct Held {
     bytes: usize,
     since: Instant,
-}
-
-/// One scan, for as long as nobody reads its results.
-pub struct Unread {
-    pub(super) memory: Rc<ScanMemory>,
-    pub(super) number: u64,
 }
 
 impl UnreadScans {
@@ -74,6 +66,22 @@ impl UnreadScans {
         self.count(removed.map_or(0, |held| held.bytes), 0);
     }
 
+    /// Resolves when unread scans use too much memory and the one with the number `scan` uses the most.
+    pub async fn given_up(&self, scan: u64) {
+        loop {
+            let exceeded = self.exceeded.next();
+            match self.excess() {
+                Some((number, unread_for)) if number == scan => {
+                    if unread_for >= UNREAD_MIN {
+                        return;
+                    }
+                    executor::sleep(UNREAD_MIN - unread_for).await;
+                }
+                _ => exceeded.await,
+            }
+        }
+    }
+
     fn count(&self, less: usize, more: usize) {
         self.bytes.set(self.bytes.get() - less + more);
         if self.bytes.get() > self.bytes_max {
@@ -92,36 +100,11 @@ impl UnreadScans {
     }
 }
 
-impl Unread {
-    /// Resolves when unread scans use too much memory and this one uses the most.
-    pub async fn given_up(&self) {
-        let scans = self.memory.unread_scans();
-        loop {
-            let exceeded = scans.exceeded.next();
-            match scans.excess() {
-                Some((number, unread_for)) if number == self.number => {
-                    if unread_for >= UNREAD_MIN {
-                        return;
-                    }
-                    executor::sleep(UNREAD_MIN - unread_for).await;
-                }
-                _ => exceeded.await,
-            }
-        }
-    }
-}
-
-impl Drop for Unread {
-    fn drop(&mut self) {
-        self.memory.end_unread(self.number);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
 
-    use super::super::budget::ScanBudget;
+    use super::super::budget::{ScanBudget, ScanMemory};
     use super::*;
     use crate::pace::executor::simulate;
 

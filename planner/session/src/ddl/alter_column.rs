@@ -21,10 +21,8 @@ use meridian_proto::command::Command;
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
 use meridian_proto::object::Object;
 use meridian_proto::role::AccessChange;
-use meridian_proto::schema::{Column, HIDDEN_PREFIX};
-use meridian_proto::sqlstate::{
-    DUPLICATE_COLUMN, INVALID_TABLE_DEFINITION, OBJECT_NOT_IN_PREREQUISITE_STATE, RESERVED_NAME, SYNTAX_ERROR,
-};
+use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{INVALID_TABLE_DEFINITION, OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR};
 use meridian_proto::{ColumnId, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
@@ -32,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::create_table::{relation_name, sequence_for};
 use super::missing_value::InitialValue;
 use super::{DdlExecutor, column_mut, named_column};
+use crate::ddl::column_names::check_column_name;
 use crate::dml::table_keys::referring;
 use crate::transaction::pending_ddl::sequence_owner;
 
@@ -286,19 +285,6 @@ impl DdlExecutor<'_> {
             backfill_update(&Name { schema: Some(table.namespace.clone()), name: table.name.clone() }, values)?;
         Box::pin(self.session.dml().rewrite(table, &update, cancel)).await
     }
-}
-
-pub(crate) fn check_column_name(table: &Table, name: &str) -> Result<(), SqlError> {
-    if name.starts_with(HIDDEN_PREFIX) {
-        return Err(SqlError::new(RESERVED_NAME, format!("column name \"{name}\" is reserved")));
-    }
-    if table.schema.position(name).is_some() {
-        return Err(SqlError::new(
-            DUPLICATE_COLUMN,
-            format!("column \"{name}\" of relation \"{}\" already exists", table.name),
-        ));
-    }
-    Ok(())
 }
 
 pub(crate) fn depends_on(constraint: &Constraint, column: ColumnId, name: &str) -> bool {

@@ -26,7 +26,7 @@ use super::constraints::{add_constraints, check_constraint_name};
 use super::continuous::check_materialization_kept;
 use super::create_table::relation_name;
 use super::definitions::name_of;
-use super::objects::kind_of;
+use super::object_kinds::kind_of;
 use super::roles::own_sequences;
 use super::{DdlExecutor, done, named_column, no_constraint};
 use crate::dml::table_keys::referring;

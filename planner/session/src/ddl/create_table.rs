@@ -28,7 +28,7 @@ use meridian_proto::workspace::private_namespace;
 use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
-use super::alter_column::check_column_name;
+use super::column_names::check_column_name;
 use super::constraints::add_constraints;
 use super::{DdlExecutor, done};
 use crate::dml::table_writer::TableWriter;

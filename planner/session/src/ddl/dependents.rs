@@ -17,7 +17,7 @@ use meridian_proto::{RoleId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
-use super::objects::kind_of;
+use super::object_kinds::kind_of;
 use crate::dml::table_keys::referring;
 use crate::transaction::pending_ddl::{path, sequence_owner};
 

@@ -34,6 +34,7 @@ use super::create_table::relation_name;
 use super::definitions::within_view;
 use super::dependents::check_no_cycle;
 use super::{DdlExecutor, done, named_column};
+use crate::ddl::object_kinds::kind_of;
 
 impl DdlExecutor<'_> {
     pub(super) async fn create_object(
@@ -243,18 +244,6 @@ pub(crate) fn owned_object(
         }
         None if kind == Dropped::Schema || catalog.resolve(name).is_none() => Ok(None),
         _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a {}", name.name, kind.word()))),
-    }
-}
-
-pub(crate) fn kind_of(object: &Object) -> Dropped {
-    match object.kind {
-        ObjectKind::View(_) => Dropped::View,
-        ObjectKind::Sequence(_) => Dropped::Sequence,
-        ObjectKind::Schema => Dropped::Schema,
-        ObjectKind::Enum(_) | ObjectKind::Composite(_) => Dropped::Type,
-        ObjectKind::Domain(_) => Dropped::Domain,
-        ObjectKind::Routine(_) => Dropped::Function,
-        ObjectKind::Trigger(_) => Dropped::Trigger,
     }
 }
 

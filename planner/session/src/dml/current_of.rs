@@ -14,8 +14,8 @@ use meridian_planner_physical::look_up::rows_like;
 use meridian_proto::catalog::Table;
 
 use super::executor::WriteExecutor;
+use super::row_identity::hashes_of_rows;
 use super::table_keys::keys_of;
-use super::update_delete::hashes_of_rows;
 use super::write_context::WriteContext;
 use crate::stream::start;
 

@@ -21,7 +21,7 @@ use super::constraint_checker::may_have_twins;
 use super::executor::WriteExecutor;
 use super::pending_rows::PendingSet;
 use super::routine_host::RoutineHost;
-use super::update_delete::hashes_of_rows;
+use super::row_identity::hashes_of_rows;
 use super::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;

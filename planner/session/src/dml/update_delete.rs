@@ -30,9 +30,7 @@ use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{GeneratedKind, Key};
 use meridian_proto::object::TriggerEvent;
-use meridian_proto::row_hash::row_hashes;
 use meridian_proto::rows::batch_bytes;
-use meridian_proto::sqlstate::INTERNAL_ERROR;
 use tokio_util::sync::CancellationToken;
 
 use self::pushed::Way;
@@ -43,6 +41,7 @@ use super::routine_host::RoutineHost;
 use super::rows::RowMaker;
 use super::table_writer::commit_own;
 use super::write_context::{CacheLookup, WriteContext};
+use crate::dml::row_identity::hashes_of_rows;
 use crate::dml::table_keys::referring;
 use crate::query::explain::ChangePlan;
 use crate::statement_snapshot::StatementSnapshot;
@@ -446,14 +445,4 @@ fn may_change(change: &BoundChange, table: &Table, id: ColumnId) -> bool {
     let is_set = |position: &usize| table.schema.columns[*position].id == id;
     matches!(table.generated(id), Some(GeneratedKind::Stored(_)))
         || change.assigned.as_ref().is_none_or(|values| values.iter().any(is_set))
-}
-
-pub(crate) fn whole_rows(table: &Table, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {
-    let options = RecordBatchOptions::new().with_row_count(Some(rows));
-    Ok(RecordBatch::try_new_with_options(table.schema.arrow(), columns, &options)?)
-}
-
-pub(crate) fn hashes_of_rows(table: &Table, batch: &RecordBatch) -> Result<Vec<u128>, SqlError> {
-    row_hashes(&table.schema.columns, batch.columns(), batch.num_rows())
-        .map_err(|error| SqlError::new(INTERNAL_ERROR, error.to_string()))
 }

@@ -11,7 +11,7 @@ use meridian_proto::object::{Trigger, TriggerEvent};
 
 use super::after_events::AfterEvent;
 use super::pending_rows::PendingSet;
-use crate::transaction::savepoints::Mark;
+use crate::transaction::saved_state::Mark;
 
 #[derive(Default)]
 pub(crate) struct WriteState {

@@ -39,7 +39,7 @@ use crate::query::cursors::CursorLocks;
 use crate::session::Session;
 use crate::stream::{cancellable, check, forwarding, with_cancel};
 use crate::transaction::open::Extent;
-use crate::transaction::savepoints::Mark;
+use crate::transaction::saved_state::Mark;
 
 pub(crate) struct RoutineExecutor<'s> {
     pub(super) session: &'s mut Session,

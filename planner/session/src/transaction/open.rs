@@ -9,7 +9,7 @@ use meridian_proto::command::Command;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::{CatalogVersion, CommandId, TableId, Ts};
 
-use super::savepoints::Savepoint;
+use super::saved_state::Savepoint;
 use crate::context::GatewayContext;
 use crate::dml::constraint_checker::{Deferral, Replaced};
 use crate::dml::insert::run::Inserts;

@@ -3,38 +3,14 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::Outcome;
-use meridian_planner_base::settings::Settings;
 use meridian_planner_base::table_locks::next_number;
-use meridian_planner_catalog::statement_catalog::Overlay;
 use meridian_proto::sqlstate::{INVALID_SAVEPOINT_SPECIFICATION, NO_ACTIVE_SQL_TRANSACTION};
 use meridian_proto::{CommandId, Refusal};
 
 use super::open::{Health, OpenTransaction, end_pending};
-use crate::dml::constraint_checker::{Modes, Replaced};
+use crate::dml::constraint_checker::Replaced;
 use crate::session::Session;
-
-pub(crate) struct Savepoint {
-    name: String,
-    mark: Mark,
-    settings: Settings,
-    cursors: u64,
-}
-
-/// A point in a transaction to which it can go back.
-#[derive(Clone)]
-pub(crate) struct Mark {
-    ddl_count: usize,
-    overlay: Overlay,
-    constraints: Modes,
-    /// Batches that the running statement had replaced, if it has several parts.
-    replaced_count: usize,
-    /// Whether the transaction had already sent rows to data nodes, or locked any.
-    had_writes: bool,
-    /// Number of the next statement.
-    command: u32,
-    /// Number below those of all later table locks and notifications.
-    pub(crate) number: u64,
-}
+use crate::transaction::saved_state::{Mark, Savepoint};
 
 fn outside(what: &str) -> SqlError {
     SqlError::new(NO_ACTIVE_SQL_TRANSACTION, format!("{what} can only be used in transaction blocks"))

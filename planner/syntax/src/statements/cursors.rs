@@ -1,59 +1,10 @@
-//! Reads DECLARE, FETCH, MOVE and CLOSE, the statements for SQL cursors.
+//! Reads FETCH, MOVE and CLOSE of SQL cursors. DECLARE contains a statement, so `parse` reads it.
 
 use meridian_planner_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 
-use super::writes::has_write;
-use crate::parse::parse_query_statement;
-use crate::statement::{Declare, Direction, Query, Statement};
+use crate::statement::{Direction, Statement};
 use crate::tokens::Cursor;
-use crate::trees::parse_query;
-
-/// The cursor of `pg_dump --inserts`. Its ONLY is ignored, since a dump has no chunks and would lack their rows.
-const DUMP_CURSOR: &str = "_pg_dump_cursor";
-
-/// `DECLARE name [BINARY] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`
-pub(crate) fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    cursor.skip(1);
-    let name = cursor.identifier()?;
-    let mut scrolls = false;
-    loop {
-        if cursor.eat_words(&["no", "scroll"]) || cursor.eat_word("insensitive") || cursor.eat_word("asensitive") {
-        } else if cursor.eat_word("scroll") {
-            scrolls = true;
-        } else if cursor.is_word("binary") {
-            return Err(SqlError::unsupported("DECLARE ... BINARY CURSOR is not supported")
-                .with_hint("Ask for binary values in the extended protocol."));
-        } else {
-            break;
-        }
-    }
-    cursor.expect_word("cursor")?;
-    let holds = cursor.eat_words(&["with", "hold"]);
-    let _ = !holds && cursor.eat_words(&["without", "hold"]);
-    cursor.expect_word("for")?;
-    if name == DUMP_CURSOR {
-        let kept = cursor.rest().iter().enumerate().filter(|(at, _)| !cursor.is_word_at(*at, "only"));
-        let tokens: Vec<_> = kept.map(|(_, token)| token.clone()).collect();
-        let query = Query::of_tree(parse_query(cursor.text, &tokens)?);
-        return Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()));
-    }
-    match parse_query_statement(cursor)? {
-        Statement::Query(query) => Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into())),
-        Statement::LockingQuery(ref locking) | Statement::Steps(ref locking)
-            if let sqlparser::ast::Statement::Query(tree) = locking.tree()?
-                && !has_write(tree) =>
-        {
-            if (holds || scrolls) && !tree.locks.is_empty() {
-                return Err(SqlError::unsupported("a cursor with FOR UPDATE cannot have SCROLL or WITH HOLD"));
-            }
-            let query = Query::of_tree(tree.clone().into());
-            Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()))
-        }
-        Statement::Refused(error) => Err(error),
-        _ => Err(SqlError::unsupported("DECLARE CURSOR for this statement is not supported")),
-    }
-}
 
 /// `FETCH [direction] [FROM | IN] name`; MOVE has the same syntax.
 pub(crate) fn fetch(cursor: &mut Cursor, moves: bool) -> Result<Statement, SqlError> {

@@ -8,10 +8,10 @@ use sqlparser::tokenizer::Token;
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::Name;
-use crate::parse::{parameter_name, set};
 use crate::routines::routine::RoutineName;
 use crate::routines::statement::ROUTINE_WORDS;
 use crate::statement::{SetValue, Statement};
+use crate::statements::set::{parameter_name, set};
 use crate::tokens::Cursor;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -22,7 +22,7 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use crate::ddl::DdlExecutor;
-use crate::dml::update_delete::{hashes_of_rows, whole_rows};
+use crate::dml::row_identity::{hashes_of_rows, whole_rows};
 use crate::stream::start;
 
 /// Numbers of rows.

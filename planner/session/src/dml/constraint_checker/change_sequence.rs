@@ -14,7 +14,7 @@ use super::ConstraintChecker;
 use super::tombstones::may_have_twins;
 use crate::dml::after_events::ChangedRows;
 use crate::dml::pending_rows::PendingSet;
-use crate::dml::update_delete::hashes_of_rows;
+use crate::dml::row_identity::hashes_of_rows;
 use crate::statement_snapshot::StatementSnapshot;
 
 pub(crate) struct ChangeSequence {

@@ -11,7 +11,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::Prehashed;
 use meridian_proto::sqlstate::TRIGGERED_DATA_CHANGE_VIOLATION;
 
-use crate::dml::update_delete::hashes_of_rows;
+use crate::dml::row_identity::hashes_of_rows;
 
 #[derive(Default)]
 pub(crate) struct Replaced {

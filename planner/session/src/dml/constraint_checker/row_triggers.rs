@@ -15,7 +15,7 @@ use crate::dml::after_events::AfterEvent;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::pending_rows::{PendingSet, changed_twice};
 use crate::dml::routine_host::RoutineHost;
-use crate::dml::update_delete::hashes_of_rows;
+use crate::dml::row_identity::hashes_of_rows;
 use crate::dml::write_state::ActiveTriggers;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;

@@ -13,7 +13,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 
 use super::ConstraintChecker;
-use crate::dml::update_delete::hashes_of_rows;
+use crate::dml::row_identity::hashes_of_rows;
 use crate::statement_snapshot::StatementSnapshot;
 
 impl ConstraintChecker {

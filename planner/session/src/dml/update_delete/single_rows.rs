@@ -11,10 +11,11 @@ use meridian_planner_binder::statement::BoundChange;
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_proto::object::TriggerEvent;
 
-use super::{Changed, SearchPlan, hashes_of_rows};
+use super::{Changed, SearchPlan};
 use crate::dml::constraint_checker::ChangeSequence;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::RoutineHost;
+use crate::dml::row_identity::hashes_of_rows;
 use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;

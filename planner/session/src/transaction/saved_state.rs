@@ -1,0 +1,29 @@
+//! The state of a transaction that a savepoint keeps, and that a rollback to it restores.
+
+use meridian_planner_base::settings::Settings;
+use meridian_planner_catalog::statement_catalog::Overlay;
+
+use crate::dml::constraint_checker::Modes;
+
+pub(crate) struct Savepoint {
+    pub(super) name: String,
+    pub(super) mark: Mark,
+    pub(super) settings: Settings,
+    pub(super) cursors: u64,
+}
+
+/// A point in a transaction to which it can go back.
+#[derive(Clone)]
+pub(crate) struct Mark {
+    pub(super) ddl_count: usize,
+    pub(super) overlay: Overlay,
+    pub(super) constraints: Modes,
+    /// Batches that the running statement had replaced, if it has several parts.
+    pub(super) replaced_count: usize,
+    /// Whether the transaction had already sent rows to data nodes, or locked any.
+    pub(super) had_writes: bool,
+    /// Number of the next statement.
+    pub(super) command: u32,
+    /// Number below those of all later table locks and notifications.
+    pub(crate) number: u64,
+}
