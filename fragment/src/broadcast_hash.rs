@@ -17,7 +17,7 @@ use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Pla
 use crate::join::{Expression, Join, Plan};
 use crate::leaf::PART_BATCH_ROWS;
 use crate::operator_methods;
-use crate::paced::PacedExec;
+use crate::paced_exec::PacedExec;
 use crate::pipeline::PipelineExec;
 
 /// Pairs that a filter tests between two pauses. A write needs dozens of these pauses.

@@ -19,7 +19,7 @@ use futures::{TryStreamExt, stream};
 use crate::buckets::BucketAggregateExec;
 use crate::leaf::{context_of_part, pause, source_of};
 use crate::operator_methods;
-use crate::paced::PacedExec;
+use crate::paced_exec::PacedExec;
 use crate::pipeline::execute_input;
 
 /// Groups up to which several slots are aggregated in one run, judged by the earlier slots. A run costs some 100 us.

@@ -39,6 +39,7 @@ mod functions;
 mod account;
 mod windows;
 mod portable_windows;
+mod paced_exec;
 mod each_slot;
 mod series_join;
 mod deferred_errors;

@@ -1,0 +1,58 @@
+//! The operator that returns its input's batches in pieces, with a pause before each.
+
+use std::fmt;
+use std::sync::Arc;
+
+use datafusion::common::{Result, internal_err};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
+use futures::TryStreamExt;
+
+use crate::leaf::pause;
+use crate::operator_methods;
+use crate::pipeline::execute_input;
+use crate::windows::pieces;
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// An operator, and the most rows of a piece of its result.
+#[derive(Debug)]
+pub(crate) struct PacedExec(pub Plan, pub usize);
+
+impl DisplayAs for PacedExec {
+    fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl ExecutionPlan for PacedExec {
+    operator_methods!(no_expressions, rebuilt);
+
+    fn name(&self) -> &'static str {
+        "Paced"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        self.0.properties()
+    }
+
+    fn children(&self) -> Vec<&Plan> {
+        vec![&self.0]
+    }
+
+    fn replace_children(self: Arc<Self>, children: Vec<Plan>, _options: ReplaceChildrenOptions) -> Result<Plan> {
+        let [input] = children.as_slice() else { return internal_err!("pauses are made for one input") };
+        Ok(Arc::new(Self(Arc::clone(input), self.1)))
+    }
+
+    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let rows = execute_input(&self.0, partition, Arc::clone(&context))?;
+        let piece_rows = self.1;
+        let rows = rows.map_ok(move |batch| pieces(batch, piece_rows)).try_flatten().and_then(move |batch| {
+            let paused = pause(&context);
+            async move { paused.await.map(|()| batch) }
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
+    }
+}
