@@ -124,7 +124,7 @@ impl Striker<'_> {
             Nemesis::SlowLink => self.slow_down(victims, &others)?,
             Nemesis::Clock => self.jump(victims).await?,
             Nemesis::Wipe => {
-                // No cluster survives the wipe of a last replica. A restore makes such replicas, as does a busy machine.
+                // No cluster survives the wipe of a last replica. Restores and busy machines make such replicas.
                 let _paused = OptionFuture::from(self.clients.life.as_ref().map(|life| life.pause_restores())).await;
                 self.lab.wait_whole().await?;
                 self.lab.wipe(victims[0])?;
